@@ -26,7 +26,7 @@ from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.gen_server import GenServer
 from otpy.runtime._current import THREAD, current
 from otpy.runtime._default import default_or_none
-from otpy.runtime._mistakes import warn_once
+from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime.actor_refs import actor_ref as actor_ref
 from otpy.runtime.actor_refs._actors import StartingRef, SupervisedRef
 from otpy.runtime.actor_refs._futures import fail
@@ -123,9 +123,9 @@ def _takes_name(actor_class: type[pykka.ThreadingActor]) -> bool:
         return False
     text = NAME_IN_KWARGS.format(cls=actor_class.__qualname__, kwargs=rest)
     if (node := default_or_none()) is None:
-        LOG.warning("%s", text)
+        LOG.warning("%s", text, extra=warning_named("actor_name_in_kwargs"))
     else:
-        warn_once(node, "name in kwargs", text, LOG)
+        warn_once(node, "actor_name_in_kwargs", text, LOG)
     return True
 
 

@@ -28,6 +28,7 @@ from otpy.distribution.mesh import Mesh
 from otpy.distribution.strategies import OnFound
 from otpy.distribution.transport import Transport
 from otpy.distribution.zeromq import new_key_pair
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime._role import Role
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -217,7 +218,12 @@ class TableListing:
         new = [one for one in self.table.other_schemas() if one not in self._other_schemas]
         self._other_schemas += new
         if new and not self.mesh.inspects:
-            LOG.warning("%s: %s", self._me.name, _other_tables_text(new))
+            LOG.warning(
+                "%s: %s",
+                self._me.name,
+                _other_tables_text(new),
+                extra=warning_named("second_node_table"),
+            )
 
     def _read(self) -> list[Row]:
         rows = self.table.read()

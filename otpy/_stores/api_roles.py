@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, LiteralString, cast
 
 from otpy.runtime._current import current_or_none
+from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.node")
@@ -21,10 +22,6 @@ EXPOSED = (
     "it. Make sure that otpy's own role does not depend on these rights, then have the owner run: "
     "REVOKE ALL ON %s FROM %s;"
 )
-
-
-class _Warned(dict[tuple[str, str], object]):
-    """The databases and tables about which a node has warned."""
 
 
 def revoking(*tables: str) -> LiteralString:
@@ -83,12 +80,12 @@ def warn_if_exposed(ask: Callable[[LiteralString], Sequence[Sequence[Any]]], *ta
         LOG.debug("the rights on %s cannot be checked: %s", ", ".join(tables), error)
         return
     me = current_or_none()
-    warned = _Warned() if me is None else me.node.own(_Warned)
-    # A unique marker for ``setdefault``, so that only one of two concurrent threads warns.
-    mine = object()
     for database, table, roles in exposed:
-        if warned.setdefault((database, table), mine) is mine:
-            LOG.warning(EXPOSED, table, database, roles, table, roles)
+        text = EXPOSED % (table, database, roles, table, roles)
+        if me is None:
+            LOG.warning("%s", text, extra=warning_named("exposed_table"))
+        else:
+            warn_once(me.node, "exposed_table", text, LOG, subject=f"{table} in {database}")
 
 
 def _oids(tables: Sequence[str]) -> LiteralString:

@@ -286,7 +286,7 @@ class Database(Dialer[Conninfo, Connection]):
 
     def _log_in(self, address: str, until: float) -> Connection:
         if self.url.has_bad_port and (me := current_or_none()) is not None:
-            warn_once(me.node, "bad port", BAD_PORT, LOG)
+            warn_once(me.node, "bad_database_port", BAD_PORT, LOG)
         params = without_denied_certificate(self.url.params[self.index])
         if address and not is_socket_path(address):
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords

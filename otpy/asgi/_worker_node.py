@@ -14,6 +14,7 @@ from otpy.discovery import Dns, LocalDirectory
 from otpy.distribution._listing import cluster_options
 from otpy.distribution.cookie import cookie_of
 from otpy.distribution.directory import Directory, directory_of, user_directories
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import AddressInUse, BadArgument, NodeError, NodeNameTaken
@@ -182,5 +183,6 @@ def _start_elsewhere(
         node.name,
         port,
         why,
+        extra=warning_named("worker_port_taken"),
     )
     return node

@@ -11,6 +11,7 @@ from otpy.behaviours._coroutines import wraps_coroutine_function
 from otpy.behaviours._methods import Methods, methods_of
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
 from otpy.behaviours.isolation import Isolation
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.limits import LimitOptions, Overflow, limit_options
 from otpy.runtime.logger import logger
@@ -89,7 +90,9 @@ def _warn_of_misspelt_start_link(cls: type) -> None:
     for name, value in vars(cls).items():
         if isinstance(value, classmethod) and _is_slip(name.replace("_", "").lower()):
             text = "class %s has %s, but a supervisor calls start_link; is the name misspelt?"
-            logger("otpy.supervisor").warning(text, cls.__qualname__, name)
+            logger("otpy.supervisor").warning(
+                text, cls.__qualname__, name, extra=warning_named("misspelt_start_link")
+            )
 
 
 def _is_slip(letters: str) -> bool:

@@ -45,7 +45,7 @@ def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any]) -> An
             if TASK_PROCESS.get() is not None:
                 warn_once(
                     node,
-                    "callback as a process",
+                    "callback_as_separate_process",
                     f"An async callback of {class_name(cls)} has used otpy as a separate process, "
                     "whose pid, links and subscriptions end with the callback. To run the whole "
                     "server on the event loop, define init with async def and without a decorator",

@@ -438,7 +438,7 @@ class BehaviourLoop:
         if not is_inherited and kind._otpy_terminate_on_shutdown is None:
             text = SKIPPED_TERMINATE.format(class_name(kind), kind.__name__)
             warn_once(
-                self.proc.node, "skipped terminate", text, LOGS[self.label], level=logging.INFO
+                self.proc.node, "skipped_terminate", text, LOGS[self.label], level=logging.INFO
             )
 
     def prepare_leave(self, signal: Leave) -> Effects:

@@ -14,7 +14,7 @@ import msgspec
 from otpy.behaviours._read_only import ReadOnlyCheck
 from otpy.behaviours._requests import Request
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
-from otpy.runtime._mistakes import warn_once
+from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.logger import logger
 from otpy.terms._advice import OPTIONAL_CALLBACKS
@@ -172,7 +172,12 @@ class RequestMethod(Generic[S, P, T_co]):
         if needed := unknown.difference(request.optional):
             return f"{name} takes no argument {min(needed)!r}"
         for one in sorted(unknown - self.ignored):
-            LOG.warning("%s has no parameter %r on this node, and runs without it", name, one)
+            LOG.warning(
+                "%s has no parameter %r on this node, and runs without it",
+                name,
+                one,
+                extra=warning_named("unknown_request_argument"),
+            )
         self.ignored |= unknown
         return {one: value for one, value in given.items() if one in self.known}
 
@@ -351,17 +356,24 @@ def _warn_of_reply(host: Any, method: RequestMethod[Any, ..., Any], reply: objec
             "Ok(...), which goes to the caller and does not replace the state. Return the reply "
             "itself, or Reply(reply, new_state)"
         )
+        _warn_of_request("request_returns_ok", host, method, mistake)
     else:
         mistake = (
             "a generator, whose code runs in the caller, where its changes are not saved. Return a "
             "list instead"
         )
+        _warn_of_request("request_returns_generator", host, method, mistake)
+
+
+def _warn_of_request(
+    kind: str, host: Any, method: RequestMethod[Any, ..., Any], mistake: str
+) -> None:
     text = f"The request {type(host.module).__qualname__}.{method.name} has returned {mistake}"
     if hasattr(host, "proc"):
-        warn_once(host.proc.node, "wrong reply", text)
+        warn_once(host.proc.node, kind, text)
     elif not method.has_warned:
         method.has_warned = True
-        LOG.warning("%s", text)
+        LOG.warning("%s", text, extra=warning_named(kind))
 
 
 def cast_method(host: Any, request: MethodCall, state: Any, /) -> Any:

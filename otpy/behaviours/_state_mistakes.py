@@ -4,7 +4,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from otpy.runtime._mistakes import AT_IMPORT, LOG
+from otpy.runtime._mistakes import AT_IMPORT, LOG, warning_named
 from otpy.terms.values import is_hashable, type_of
 
 STATE_LAST = ("handle_info", "handle_cast", "handle_continue")
@@ -35,7 +35,7 @@ def warn_of_swapped_state(cls: type, behaviour: type) -> None:
             "request methods take the state first; write %s",
             cls.__qualname__,
             " and ".join(swapped),
-            extra={AT_IMPORT: True},
+            extra=warning_named("swapped_state_parameter") | {AT_IMPORT: True},
         )
 
 

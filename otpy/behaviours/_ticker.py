@@ -76,7 +76,7 @@ def checked_interval(cls: type, every: Any) -> float:
 
 def warn_of_missing_interval(proc: Process, cls: type) -> None:
     """Warn that a class has started with ``handle_tick``, but without ``every=``."""
-    warn_once(proc.node, "missing interval", missing_interval(cls))
+    warn_once(proc.node, "missing_tick_interval", missing_interval(cls))
 
 
 def missing_interval(cls: type) -> str:

@@ -19,6 +19,7 @@ from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
 from otpy.cron.database import Database, Transaction, check_format, span, stored_format
 from otpy.cron.mysql_dialect import tables, translated
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import INFINITE
@@ -157,11 +158,16 @@ class MySQLDatabase(Database):
             script = "".join(f"{statement};\n" for statement in schema + added) + GRANTS
             raise StoreRefused(f"{error}. Its owner must run:\n{script}") from None
         if not all(map(self._migrate, ADDED_TABLES, added)) and not self._is_checked:
-            LOG.warning(NOT_MIGRATED)
+            LOG.warning(NOT_MIGRATED, extra=warning_named("missing_cron_table"))
         if not self._is_checked:
             for risk in self._primary.risks(clocks.monotonic() + self.request_timeout):
                 where = self._primary.dialer.where
-                LOG.warning("cron may repeat or lose slots, because of %s: %s", where, risk)
+                LOG.warning(
+                    "cron may repeat or lose slots, because of %s: %s",
+                    where,
+                    risk,
+                    extra=warning_named("unsafe_cron_database"),
+                )
             self._is_checked = True
 
     def _migrate(self, table: str, statement: str) -> bool:

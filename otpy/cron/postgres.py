@@ -31,6 +31,7 @@ from otpy.cron.database import (
     check_format,
     stored_format,
 )
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
@@ -213,11 +214,11 @@ class PostgresDatabase(Database):
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
         if others:
-            LOG.warning("%s", _beside(others))
+            LOG.warning("%s", _beside(others), extra=warning_named("second_cron_ledger"))
         if not has_index:
             self._add_index()
         if not all(map(self._migrate, missing)) and not self._is_checked:
-            LOG.warning(NOT_MIGRATED)
+            LOG.warning(NOT_MIGRATED, extra=warning_named("missing_cron_table"))
         if not self._is_checked:
             warn_if_exposed(self.read, *TABLES, *ADDED_TABLES)
         self._is_checked = True

@@ -24,6 +24,7 @@ from otpy.cron._redis_scripts import BEGIN, COMMIT, KEYS
 from otpy.cron._tables import STATE_FORMAT
 from otpy.cron.database import Database, T, check_format, span, stored_format
 from otpy.cron.sqlite import SqliteTransaction
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError
 
@@ -60,7 +61,12 @@ class RedisDatabase(Database):
         if not self._is_checked:
             for risk in self._risks():
                 where = self._primary.where
-                LOG.warning("cron may repeat or lose slots, because of %s: %s", where, risk)
+                LOG.warning(
+                    "cron may repeat or lose slots, because of %s: %s",
+                    where,
+                    risk,
+                    extra=warning_named("unsafe_cron_database"),
+                )
             self._is_checked = True
 
     def _risks(self) -> list[str]:

@@ -23,6 +23,7 @@ from otpy.cron.stored import StoredRow, StoredTable
 from otpy.cron.stored_entries import no_such_job
 from otpy.cron.timetable import MAX_SLOTS, missed_slots, next_runs
 from otpy.runtime._current import current
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.delivery import may_await
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Call, From
@@ -357,7 +358,11 @@ class Requests:
         for name, job, _ in entries:
             if self.roster.nodes and job not in declared and job not in self._warned:
                 self._warned.add(job)
-                LOG.warning("cron.add: %s", no_such_job(name, job, declared))
+                LOG.warning(
+                    "cron.add: %s",
+                    no_such_job(name, job, declared),
+                    extra=warning_named("unknown_cron_job"),
+                )
 
     def remove(self, name: Any) -> bool:
         """Remove a stored entry; return whether there was one."""

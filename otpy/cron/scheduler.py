@@ -49,6 +49,7 @@ from otpy.gen_server import GenServer
 from otpy.runtime import resources
 from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import RECORDING, SAVING, WORK
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime._role import Role
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -473,7 +474,9 @@ class Scheduler:
             where = "%s: the ledger of cron is %s, for the programs of this user on this host"
             LOG.info(where, self.node.name, self.database.path)
             if self.node.own(Role).is_apart:
-                LOG.warning(ON_EVERY_HOST, self.node.name)
+                LOG.warning(
+                    ON_EVERY_HOST, self.node.name, extra=warning_named("cron_on_every_host")
+                )
         with self.ledger.turn() as turn:
             found = deployment.join(turn)
         earlier = deployment.identity

@@ -21,6 +21,7 @@ from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
 from otpy.cron.database import Database, check_format, stored_format
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 
@@ -86,6 +87,7 @@ class SqliteDatabase(SqliteFile, Database):
                 "then may run again, and newer stored entries are lost",
                 self.path,
                 finding,
+                extra=warning_named("damaged_cron_ledger"),
             )
 
     def exists(self) -> bool:

@@ -18,6 +18,7 @@ from otpy.django._databases import address_of
 from otpy.django._ledger import DatabaseLedger, StandInLedger
 from otpy.django._settings import IN_SETTINGS, Settings, is_testing, read_settings
 from otpy.django._store import DatabaseStore
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.django")
@@ -104,7 +105,13 @@ class Django:
             alias = context["connection"].alias
             if alias not in known and isinstance(sql, str) and WRITE.match(sql):
                 known.add(alias)
-                LOG.warning(NOT_COVERED, entry, alias, alias)
+                LOG.warning(
+                    NOT_COVERED,
+                    entry,
+                    alias,
+                    alias,
+                    extra=warning_named("write_outside_slot_transaction"),
+                )
             return execute(sql, params, many, context)
 
         with ExitStack() as stack:

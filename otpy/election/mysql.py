@@ -43,6 +43,7 @@ from otpy.election.store import (
     Taken,
     Watch,
 )
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import Seconds
@@ -236,7 +237,13 @@ class MySQLStore(Store[int]):
             )
         for risk in self.primary.risks(until):
             where = self.primary.dialer.where
-            LOG.warning("two may lead in %r, because of %s: %s", self.name, where, risk)
+            LOG.warning(
+                "two may lead in %r, because of %s: %s",
+                self.name,
+                where,
+                risk,
+                extra=warning_named("unsafe_election_database"),
+            )
         self._is_checked = True
 
 

@@ -37,6 +37,7 @@ from otpy.election.store import (
     Taken,
     Watch,
 )
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 from otpy.terms.values import Seconds
@@ -151,7 +152,13 @@ class RedisStore(Store[int]):
         if not self._is_checked:
             for risk in self.primary.risks(connection, until):
                 where = self.primary.where
-                LOG.warning("two may lead in %r, because of %s: %s", self.name, where, risk)
+                LOG.warning(
+                    "two may lead in %r, because of %s: %s",
+                    self.name,
+                    where,
+                    risk,
+                    extra=warning_named("unsafe_election_database"),
+                )
             self._is_checked = True
         sent = self.now()
         granted, holder, token, left = self.ask(connection, "acquire", self.seen, until)
@@ -231,5 +238,7 @@ class RedisWatch(Watch):
             self._is_refused = True
             self._is_polling = False
             text = "%s: a key that is given back is noticed only when its time is up: %s"
-            LOG.warning(text, self.store.name, error)
+            LOG.warning(
+                text, self.store.name, error, extra=warning_named("refused_election_notices")
+            )
             raise

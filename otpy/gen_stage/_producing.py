@@ -28,6 +28,7 @@ from otpy.gen_stage._outdated import refuse
 from otpy.gen_stage._results import Emit
 from otpy.gen_stage._subscriptions import Downstream
 from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.delivery import send_from
 from otpy.runtime.problems import Problem
 from otpy.runtime.unreadable import RETRY_INTERVAL
@@ -275,6 +276,7 @@ class ProducingLoop(ConsumingLoop):
                 "consumer instead",
                 type(self.module).__qualname__,
                 pid_text(self.proc.pid),
+                extra=warning_named("full_partition"),
             )
 
     def _cancel(self, item: Cancel) -> Any:

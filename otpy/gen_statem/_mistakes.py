@@ -2,7 +2,7 @@
 
 from types import FunctionType
 
-from otpy.runtime._mistakes import AT_IMPORT, LOG
+from otpy.runtime._mistakes import AT_IMPORT, LOG, warning_named
 
 
 def warn_of_mode_method(cls: type, behaviour: type) -> None:
@@ -23,7 +23,7 @@ def warn_of_mode_method(cls: type, behaviour: type) -> None:
         "class %s(GenStatem, callback_mode='handle_event_function'), or 'state_functions'",
         cls.__qualname__,
         cls.__name__,
-        extra={AT_IMPORT: True},
+        extra=warning_named("callback_mode_as_method") | {AT_IMPORT: True},
     )
 
 

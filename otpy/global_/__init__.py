@@ -130,6 +130,7 @@ from otpy.inspection.names import item
 from otpy.runtime import nodes
 from otpy.runtime._current import check_may_wait, current, current_or_none
 from otpy.runtime._default import check_node
+from otpy.runtime._mistakes import may_warn, warn_once
 from otpy.runtime._role import note_global_name
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
@@ -204,7 +205,6 @@ class _GlobalNames:
         self.leases = Leases(node, self, lease_time, state_dir)
         self.names = Names(node.name, many_names=many_names, is_dead=self.dead)
         self.since: dict[Pid, float] = {}  # when processes of this node got their names
-        self._alone = False  # whether the warning about a missing mesh has been logged
         self.deaths = DeadPids(lambda pid: pid in self.names.named)
 
     def leased(self, quorum: tuple[str, ...] | int) -> LeasedNames:
@@ -263,14 +263,13 @@ class _GlobalNames:
 
     def _check_mesh(self, name: Any) -> None:
         """Warn once if this node has no mesh, because no other program can see its names then."""
-        if self.node.router is None and not self._alone:
-            self._alone = True
-            LOG.warning(
-                "%s is connected to no other program, so each program may have a %r of its own: "
-                'start the node with start_node("NAME@HOST")',
-                self.node.name,
-                name,
+        node = self.node
+        if node.router is None and may_warn(node, "global_name_without_cluster", subject=""):
+            text = (
+                f"{node.name} is connected to no other program, so each program may have a "
+                f'{shown(name)} of its own: start the node with start_node("NAME@HOST")'
             )
+            warn_once(node, "global_name_without_cluster", text, LOG, subject="")
 
     def unregister_name(self, name: Any) -> None:
         """Release the name on all nodes."""

@@ -50,6 +50,7 @@ from otpy.metrics._series import Series
 from otpy.metrics._workers import Plain, Workers, merged, plain
 from otpy.runtime._current import current, current_or_none, may_wait, shares_thread
 from otpy.runtime._default import default_or_none
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument
 
@@ -158,7 +159,10 @@ class _Scrape(Collector):
         if node is None:
             if not self._warned:
                 self._warned = True
-                LOG.warning("metrics.collector() finds no node; pass the node to it")
+                LOG.warning(
+                    "metrics.collector() finds no node; pass the node to it",
+                    extra=warning_named("collector_without_node"),
+                )
             return []
         own = _own(node, self._program)
         server = server_id() if self._workers and node.router is not None else None

@@ -9,6 +9,7 @@ from typing import Any
 
 from otpy.peer._pickling import Made, imported, or_else
 from otpy.peer._wire import or_text
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.values import type_of
 
@@ -82,7 +83,11 @@ def with_variables(sent: list[Any], function: Callable[..., Any], *args: Any) ->
 
 @cache
 def _warn(name: str) -> None:
-    LOG.warning("the context variable %r cannot be copied, so an isolated task lacks it", name)
+    LOG.warning(
+        "the context variable %r cannot be copied, so an isolated task lacks it",
+        name,
+        extra=warning_named("uncopied_context_variable"),
+    )
 
 
 @lru_cache(maxsize=1024)

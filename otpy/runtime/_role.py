@@ -2,13 +2,14 @@
 
 from typing import TYPE_CHECKING, Any
 
+from otpy.runtime._mistakes import may_warn, warn_once
 from otpy.runtime.logger import logger
+from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.global")
-MAX_WARNINGS = 100  # global names to warn about at most, because a program may generate any number
 
 
 class Role:
@@ -22,19 +23,16 @@ class Role:
         self.is_apart = False  # True if the node was started with ``cluster="none"``
         # False under ``otpy lead``, whose node only runs a command and whose user writes no Python.
         self.has_user_code = True
-        self.warned: set[Any] = set()
 
 
 def note_global_name(node: "Node", name: Any) -> None:
     """Record that a process of the node competes for a global name."""
     role = node.own(Role)
     role.is_service = True
-    if role.is_apart and name not in role.warned and len(role.warned) < MAX_WARNINGS:
-        role.warned.add(name)
-        LOG.warning(
-            "%s: with OTPY_CLUSTER=none the name Global(%r) is known only on this host, so its "
-            "process runs on every host. To run it once, hold an election in your database, as in "
-            'election=election.in_database("NAME", url)',
-            node.name,
-            name,
+    if role.is_apart and may_warn(node, "global_name_on_every_host", subject := shown(name)):
+        text = (
+            f"{node.name}: with OTPY_CLUSTER=none the name Global({subject}) is known only on this "
+            "host, so its process runs on every host. To run it once, hold an election in your "
+            'database, as in election=election.in_database("NAME", url)'
         )
+        warn_once(node, "global_name_on_every_host", text, LOG, subject=subject)

@@ -33,7 +33,7 @@ from otpy.runtime._current import (
     running_loop,
 )
 from otpy.runtime._default import default_or_none
-from otpy.runtime._mistakes import warn_once
+from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime._watch.interrupt import is_own
 from otpy.runtime.arguments import check_flag, check_function, check_timeout
 from otpy.runtime.process_state import Cast, From, Process
@@ -456,9 +456,9 @@ def _warn_of_unused(options: Options) -> None:
     me = current_or_none()
     node = default_or_none() if me is None else me.node
     if node is None:
-        LOG.warning("%s", text)
+        LOG.warning("%s", text, extra=warning_named("unused_stream"))
     else:
-        warn_once(node, "unused stream", text, LOG)
+        warn_once(node, "unused_stream", text, LOG)
 
 
 def _runs_here(proc: Process) -> bool:

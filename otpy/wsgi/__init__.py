@@ -17,6 +17,7 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from otpy import supervisor
 from otpy.asgi import Children, Flags, worker_node
 from otpy.asgi._worker_node import check_no_cluster
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.node import Node
 from otpy.terms.values import Seconds, all_in_seconds
@@ -127,7 +128,10 @@ def _warn_of_missing_app() -> None:
     if apps is None or not apps.ready or apps.is_installed("otpy.django"):
         return
     if hasattr(sys.modules["django.conf"].settings, "OTPY"):
-        LOG.warning('the setting OTPY starts no children until "otpy.django" is in INSTALLED_APPS')
+        LOG.warning(
+            'the setting OTPY starts no children until "otpy.django" is in INSTALLED_APPS',
+            extra=warning_named("missing_django_app"),
+        )
 
 
 __all__ = ["Lifespan", "post_worker_init", "tree_runs"]

@@ -28,6 +28,7 @@ from otpy._system.forks import register_at_fork
 from otpy._system.terminal import stop_on_hangup
 from otpy.runtime._current import why_no_threads
 from otpy.runtime._default import default_or_none, provide_default_node
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
 from otpy.runtime.logger import LOG_THREAD
 from otpy.wsgi._tree import LOG, Host, Plan, Tree
@@ -98,7 +99,7 @@ class Worker:
             self._is_hooked = True
             plan.is_server_stopping = lambda: not worker.alive
             if worker.cfg.max_requests and plan.children:
-                LOG.warning(RECYCLED, plan.shutdown)
+                LOG.warning(RECYCLED, plan.shutdown, extra=warning_named("recycled_worker"))
             self.request_started(plan)
 
     def request_started(self, plan: Plan) -> None:

@@ -37,7 +37,8 @@ def test_a_task_begins_with_the_variables_that_can_be_copied(caplog):
         ]
 
     assert contextvars.copy_context().run(starter) == [("north", "sv", None, 5)] * 5
-    assert caplog.text.count("'session' cannot be copied") == 1
+    [record] = [one for one in caplog.records if "'session' cannot be copied" in one.getMessage()]
+    assert record.otpy_report == {"label": "warning", "kind": "uncopied_context_variable"}
 
 
 def test_isolated_code_continues_the_trace_of_each_request(request):

@@ -1,12 +1,9 @@
-"""Each kind of one-time warning has a limit of its own."""
+"""Each kind of one-time warning has a name and a limit of its own."""
 
-import ast
-
-from otpy import GenServer, gen_server
+from otpy import GenServer, gen_server, global_
 from otpy.runtime._mistakes import LAST_OF_KIND, MAX_WARNINGS
 from otpy.testing import Simulation
 from tests.helpers.logs import warnings_in
-from tests.helpers.paths import ROOT
 
 
 class Ticking(GenServer):
@@ -28,12 +25,25 @@ def test_a_flood_of_one_kind_does_not_silence_another(caplog):
     assert "every=" in other
 
 
-def test_each_use_names_a_constant_kind_of_its_own():
-    kinds = []
-    for path in (ROOT / "otpy").rglob("*.py"):
-        if "warn_once(" in (text := path.read_text(encoding="utf-8")):
-            calls = (one for one in ast.walk(ast.parse(text)) if isinstance(one, ast.Call))
-            kinds += [one.args[1] for one in calls if ast.unparse(one.func) == "warn_once"]
-    assert len(kinds) > 20
-    assert all(isinstance(one, ast.Constant) or ast.unparse(one).isupper() for one in kinds)
-    assert len(set(map(ast.unparse, kinds))) == len(kinds)
+def test_a_warning_has_its_name_but_is_not_among_the_captured_reports(node, capture_reports):
+    gen_server.start_link(Ticking, None)
+    [record] = capture_reports.records
+    assert record.otpy_report == {"label": "warning", "kind": "missing_tick_interval"}
+    assert capture_reports.reports == []
+
+
+def test_a_warning_about_a_class_definition_has_its_name(caplog):
+    class Swapped(GenServer):
+        def handle_info(self, state, message):
+            pass
+
+    [record] = caplog.records
+    assert record.otpy_report == {"label": "warning", "kind": "swapped_state_parameter"}
+
+
+def test_a_node_without_a_mesh_warns_only_of_its_first_global_name(node, caplog):
+    global_.register_name("first", gen_server.start_link(GenServer, None))
+    global_.register_name("second", gen_server.start_link(GenServer, None))
+    [record] = caplog.records
+    assert "each program may have a 'first' of its own" in record.getMessage()
+    assert record.otpy_report["kind"] == "global_name_without_cluster"

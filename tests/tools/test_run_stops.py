@@ -77,6 +77,21 @@ def exit_later(*args, exit=process.exit):
 process.exit = exit_later  # the node's stop finds the tree that the main thread has killed
 children = [(Worker, "before"), (Busy, "it")]
 """
+WARNS_DURING_KILLS = """
+import threading
+from otpy import GenServer
+from shop import Busy, process
+
+def warn_and_exit(*args, exit=process.exit):
+    if threading.current_thread() is threading.main_thread():
+        class Swapped(GenServer):
+            def handle_info(self, state, message):
+                pass
+    exit(*args)
+
+process.exit = warn_and_exit  # the main thread kills the tree when the time for the stop is over
+children = [(Busy, "it")]
+"""
 SLOW_EXIT = "import atexit, time; atexit.register(time.sleep, 600)"  # the last line stays the last
 IN_TERMINAL = "import os, sys; os.login_tty(0); os.execv(sys.executable, sys.argv[1:])"
 RUN = "otpy run printing:children --shutdown 60"
@@ -100,6 +115,14 @@ def test_the_last_line_is_the_same_if_the_kill_of_the_tree_takes_effect_late(run
     assert program.end(signal.SIGTERM) == 4
     held_up = "Global(name='Busy it') (shop.Busy), for which 1 more waited"
     assert program.lines[-1] == f"otpy run: killed after 2 s: {held_up}", program.text
+
+
+def test_a_one_time_warning_is_still_logged_while_a_late_tree_is_killed(run, tmp_path):
+    (tmp_path / "warning.py").write_text(WARNS_DURING_KILLS)
+    program = run("warning:children", "--shutdown", "1")
+    program.until("computes", " runs warning:")
+    assert program.end(signal.SIGTERM) == 4
+    assert "seems to have swapped two parameters" in program.text
 
 
 @pytest.mark.parametrize(

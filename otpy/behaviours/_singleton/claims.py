@@ -141,7 +141,7 @@ class Claims:
             first, second = sorted((rival.code, claim.code))
             warn_once(
                 claim.node,
-                "shared name",
+                "shared_singleton_name",
                 f"{first} and {second} have the same {subject}, so only one of them runs in the "
                 "cluster, and the other waits for as long as it does. If both should run, give "
                 "each its own name",

@@ -20,7 +20,7 @@ WARNING = (
 def check_backoff(node: Node, spec: ChildSpec) -> None:
     """Warn if the user has asked for pauses between the restarts of this temporary child."""
     if spec.backoff is not None and spec.backoff is not False and _is_explicit(spec):
-        warn_once(node, "unused backoff", WARNING.format(title_of(spec)), LOG)
+        warn_once(node, "unused_backoff", WARNING.format(title_of(spec)), LOG)
 
 
 def _is_explicit(spec: ChildSpec) -> bool:

@@ -5,6 +5,7 @@ from types import MemberDescriptorType
 from typing import Any
 
 from otpy.distribution.codec._conversions import described_type, made_type
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
@@ -90,4 +91,10 @@ class Attributes:
         if name not in self.warned:
             self.warned.add(name)
             what = "type arguments" if name in TYPES else f"attribute {name}"
-            LOG.warning("a %s is copied without its %s: %s", class_name(self.kind), what, why)
+            LOG.warning(
+                "a %s is copied without its %s: %s",
+                class_name(self.kind),
+                what,
+                why,
+                extra=warning_named("uncopied_attribute"),
+            )

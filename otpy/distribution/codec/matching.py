@@ -30,6 +30,7 @@ from otpy.distribution.codec.layouts import (
 )
 from otpy.distribution.codec.naming import LIBRARY_ADVICE, loaded, newest
 from otpy.runtime._current import ends_caller
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.texts import text_of
 
@@ -132,7 +133,13 @@ class Plan:
                 return self._converting(name, conversion.function, given)
             if position is None and name in self.layout.defaults:
                 text = "values of %s get the default of %r, because its conversion lacks %s"
-                LOG.warning(text, self.name, name, ", ".join(sorted(lacking)))
+                LOG.warning(
+                    text,
+                    self.name,
+                    name,
+                    ", ".join(sorted(lacking)),
+                    extra=warning_named("incomplete_conversion"),
+                )
         if position is not None:
             self.used.add(position)
             return lambda values, _: values[position]

@@ -37,6 +37,7 @@ from otpy.distribution.codec.naming import (
 )
 from otpy.distribution.codec.packing import COLLECTIONS, key_or_none
 from otpy.distribution.codec.text_values import FROM_TEXT
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.gaps import Gap
@@ -166,6 +167,7 @@ class Unpacking:
                 "without them: %s",
                 plan.name,
                 ", ".join(field.name for field in plan.unknown),
+                extra=warning_named("unknown_fields"),
             )
 
     def graph(self, packed: list[Any]) -> Any:

@@ -5,6 +5,7 @@ from typing import Any
 
 from otpy.election._fence.guard import unsupported
 from otpy.election._reports import LOG
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import BadArgument, WouldBlockLoop
 from otpy.terms.plain import class_name
@@ -128,7 +129,8 @@ def fence(database: object) -> None:
         if sys._getframe(1).f_code.co_name == "<module>":
             LOG.warning(
                 "election.fence(connection) covers only the present transaction, so it protects "
-                "no leader from the top level of a module. Call it first in each transaction"
+                "no leader from the top level of a module. Call it first in each transaction",
+                extra=warning_named("fence_at_module_level"),
             )
         ConnectionGuard(database, _is_instance(database, "sqlite3.Connection")).fence()
     elif _is_instance(database, "psycopg.AsyncConnection"):

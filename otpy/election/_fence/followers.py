@@ -33,4 +33,4 @@ def warn_of_write(statement: object) -> None:
         "leader. A timer or a chain of handle_continue outlives its term. If this is the leader's "
         "work, do it in handle_tick, or in a linked task that elected starts"
     )
-    warn_once(term.holder.node, "writing follower", text, LOG, subject=pid)
+    warn_once(term.holder.node, "writing_follower", text, LOG, subject=pid)

@@ -98,7 +98,7 @@ def warn_of_maintenance(terms: list[Term]) -> None:
             f"the leader of {shown(term.name)} sends a statement that cannot run in a transaction, "
             "such as VACUUM. The fence checks the lease before it, but a successor does not end it"
         )
-        warn_once(term.holder.node, "unfenced statement", text, LOG)
+        warn_once(term.holder.node, "unfenced_statement", text, LOG)
 
 
 def _elected(terms: list[Term]) -> list[ElectedTerm]:
@@ -144,4 +144,4 @@ def _warn_of_election(term: Term) -> None:
         f"those of its successor. Elect it with election.in_database({shown(term.name)}, URL), or "
         "in Django with DatabaseElection"
     )
-    warn_once(term.holder.node, "unfenced leader", text, LOG)
+    warn_once(term.holder.node, "unfenced_leader", text, LOG)

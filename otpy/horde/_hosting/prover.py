@@ -74,7 +74,7 @@ class Prover:
             if self.pause == PAUSES.longest:
                 warn_once(
                     self.node,
-                    "unproven database",
+                    "unverified_horde_database",
                     f"the horde {self.horde} cannot check that {self.other.node} has the same "
                     f"database, because this node may not add and delete rows: {error}",
                 )

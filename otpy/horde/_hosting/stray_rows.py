@@ -119,6 +119,7 @@ class StrayRows:
 
     def _warn(self, name: str) -> None:
         self.names.warn(
+            "rows_of_unknown_class",
             name,
             f"has stored keys of {name.replace(':', '.')}, but none of its nodes has that class. "
             f'If you have renamed or moved it, put @formerly("{name}") above the class, or its '

@@ -102,7 +102,7 @@ class TableWatch:
                 lone_failures = lone_failures + 1 if queue.answers > answers else 0
             answers = queue.answers
             if lone_failures == LONE_FAILURES:
-                warn_once(self.node, "unsearched table", UNSEARCHED.format(self.horde.name))
+                warn_once(self.node, "unsearched_task_table", UNSEARCHED.format(self.horde.name))
             with suppress(StoreError):  # the waker still reports a failing alarm when it is due
                 self._find_failing(queue)
             self._expire_receipts(queue)

@@ -58,7 +58,7 @@ def own_first_state(node: Node, server: object, given: Ok[Any], init_reads_state
         if any(id(one) in originals for one in _reachable(value, constants)):
             warn_once(
                 node,
-                "uncopied state",
+                "uncopied_initial_state",
                 f"{class_name(type(server))}.init keeps its state, or a part of it, in {name}. So "
                 "the state is not copied, and new servers share whatever init has not created "
                 f"itself. Changes through {name} can also be lost after a restart. Use only the "

@@ -378,7 +378,7 @@ class KeyLoop(ChildLoop):
         if self.now() - self.last_request >= LONG_IDLE * timeout and self._has_timer():
             warn_once(
                 self.proc.node,
-                "never idle",
+                "never_idle_server",
                 f"Timers keep a server of the class {class_name(self.child[0])} running long past "
                 f"the idle_timeout of the horde {self.horde.name}. For periodic work, give the "
                 "class every= and handle_tick, which let an idle server stop; for a deadline, "

@@ -52,7 +52,7 @@ class Overload:
     def _warn(self) -> None:
         warn_once(
             self.proc.node,
-            "slow saves",
+            "slow_saves",
             f"A server of the class {class_name(self.cls)} gets calls faster than it can save "
             "their changes, and drops the calls that have timed out. If save_state writes the "
             "whole state, give the horde share_saves=True. save_state then no longer sees each "

@@ -91,7 +91,7 @@ class Saving:
         if self.life.saves == "each" and self.life.is_out_of_room(data):
             warn_once(
                 current().node,
-                "merged saves",
+                "merged_saves",
                 f"A server of the class {class_name(self.child[0])} has too many unsaved changes, "
                 "so save_state will not see each of them. Send its requests with horde.call or "
                 "horde.cast, which are held back until the saves have caught up",

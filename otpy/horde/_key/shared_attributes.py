@@ -48,7 +48,7 @@ class SharedAttributes:
         for layout in self.suspects.copy():
             if layout is own or (data and any(x in data for x in layout.shapes.copy().values())):
                 for text in self.suspects.pop(layout, ()):
-                    warn_once(current().node, "shared attribute", text)
+                    warn_once(current().node, "shared_class_attribute", text)
 
     def _examine_new_layouts(self) -> None:
         layouts = [*LAYOUTS.copy().values()]

@@ -11,7 +11,7 @@ from otpy.horde._children.unsendable import explained
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
-from otpy.runtime._mistakes import warn_once
+from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime.node import Node
 from otpy.terms.errors import NotSendable
 from otpy.terms.plain import class_name
@@ -44,6 +44,7 @@ def check_movable(horde: LocalHorde, local: LocalKey, state: Any) -> None:
             local.title,
             what,
             explained(error),
+            extra=warning_named("unmovable_state"),
         )
 
 
@@ -56,7 +57,7 @@ def check_taken_over(horde: LocalHorde, cls: type, given: Any, returned: Any) ->
         pass
     warn_once(
         horde.node,
-        "replaced state",
+        "replaced_saved_state",
         f"{class_name(cls)}.init has called horde.handed_over() and returned another state, which "
         "replaces the saved or moved one. Unless this is a migration, return what handed_over() "
         "has given you, as in Ok(horde.handed_over(default=[]))",
@@ -67,7 +68,7 @@ def warn_of_unread_part(horde: LocalHorde, cls: type) -> None:
     """Warn of a class that saves a part of its state, and does not rebuild the state from it."""
     warn_once(
         horde.node,
-        "unread hand-off",
+        "unread_hand_off",
         f"A server of the class {class_name(cls)} will start again with the result of hand_off as "
         "its whole state, because init does not call horde.handed_over. Call horde.handed_over() "
         "in init, and rebuild the state from the result",
@@ -97,7 +98,7 @@ def check_first_state(horde: LocalHorde, server: object, state: object) -> bool:
             sharing = "The object belongs to the class, so all new servers on this node share it. "
     warn_once(
         horde.node,
-        "state in self",
+        "state_in_self",
         f"{class_name(type(server))}.init returns {what} as the state, but self is not saved. At "
         f"the next start the saved state replaces that object, so changes to {what} are lost. "
         f"{sharing}{REMEDY}",
@@ -147,7 +148,7 @@ class AttributeWatch:
                 counts[cls] = WATCHED_REQUESTS + 1
                 warn_once(
                     self.horde.node,
-                    "changed self",
+                    "unsaved_attribute",
                     f"A durable server of the class {class_name(cls)} has no state and changes "
                     f"self.{name}, but attributes of self are not saved. {REMEDY}",
                 )
@@ -210,5 +211,5 @@ class FirstRead(ReadOnlyCheck):
         if not self.has_changed(self.state):
             return trusted.setdefault(self.key, True)
         trusted[self.key] = False
-        warn_once(node, "changing read", self.complaint)
+        warn_once(node, "changed_read_only_state", self.complaint)
         return False

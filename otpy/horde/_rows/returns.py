@@ -8,6 +8,7 @@ import inspect
 from functools import partial
 from typing import Any
 
+from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.horde")
@@ -37,6 +38,7 @@ def warn_of_missing_return(table: str, function: Any) -> None:
             code.co_filename,
             code.co_firstlineno,
             table,
+            extra=warning_named("row_function_without_return"),
         )
 
 

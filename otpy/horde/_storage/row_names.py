@@ -31,6 +31,7 @@ from otpy.horde._storage.scripts import (
 )
 from otpy.horde._storage.table import PARTS, Due, StateRow, Table
 from otpy.horde._storage.task_rows import remove_row
+from otpy.runtime._mistakes import warning_named
 from otpy.terms.errors import NotSendable, StoreError
 
 # A node remembers the class name of the row at which a page of a listing has ended. This is the
@@ -103,11 +104,11 @@ class RowNames:
     def _file_of(self, cls: type) -> list[str]:
         return self.script if cls.__module__ in MAIN else import_names(cls.__module__)
 
-    def warn(self, subject: str, text: str) -> None:
+    def warn(self, kind: str, subject: str, text: str) -> None:
         """Log "the horde NAME" followed by ``text``, at most once for each ``subject``."""
         if subject not in self.warned:
             self.warned.add(subject)
-            LOG.warning("the horde %s %s", self.horde, text)
+            LOG.warning("the horde %s %s", self.horde, text, extra=warning_named(kind))
 
     # Finding the row of one server.
 
@@ -145,6 +146,7 @@ class RowNames:
 
     def _warn_of_shared(self, name: str) -> None:
         self.warn(
+            "rows_shared_with_another_script",
             f"shared {name}",
             f"uses rows of {name} that a script with another file name has saved. If that script "
             "is another program, give the two hordes different names. Rows stay under the old "
@@ -153,6 +155,7 @@ class RowNames:
 
     def _warn_of_uncertain(self, name: str, own: str) -> None:
         self.warn(
+            "unused_rows_of_another_script",
             name,
             f"has rows of {name}, which may belong to another script, so {own} does not use them. "
             f'If the rows belong to this class, put @formerly("{name}") above the class. Do not '
@@ -161,6 +164,7 @@ class RowNames:
 
     def _warn_of_both(self, used: bytes, unused: bytes, *_: bytes) -> None:
         self.warn(
+            "rows_under_two_names",
             f"both {name_in(used)}",
             f"has rows of both {name_in(used)} and {name_in(unused)} for the same keys, such as "
             f"{read(PARTS.decode(used)[2])!r:.200}, because the file was run in two ways. This "

@@ -115,7 +115,7 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     if is_success:
         data = stored_or_empty(result) if task.then else b""
         if task.then and not data:
-            warn_once(current().node, "unstored result", UNSTORED.format(task.name))
+            warn_once(current().node, "unsaved_task_result", UNSTORED.format(task.name))
         return Ended(True, result, data)
     error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
     note_error(error)

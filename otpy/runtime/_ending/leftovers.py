@@ -151,7 +151,7 @@ class Leftovers:
             LOG.warning(text.format("lost"), *parts)
         else:  # only once, because a child that returns has one short term after another
             outcome = "lost" if self._term.was_lost else "over"
-            warn_once(self._node, "leftovers of a term", text.format(outcome) % parts, LOG)
+            warn_once(self._node, "work_outlives_term", text.format(outcome) % parts, LOG)
 
 
 def note_threads_of_start(

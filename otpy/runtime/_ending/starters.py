@@ -66,4 +66,4 @@ def _warn(node: "Node", supervisor: str) -> None:
     goes_on = any(one.is_alive() and not one.daemon for one in threading.enumerate())
     if starter is not None and goes_on and node.readiness.phase != "stopping":
         text = WARNING.format(supervisor=supervisor, starter=starter)
-        warn_once(node, "returned starter", text, LOG, subject=supervisor)
+        warn_once(node, "returned_starter", text, LOG, subject=supervisor)

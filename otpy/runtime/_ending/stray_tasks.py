@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.gen_server")
-KIND = "stray task"
 GRACE = 1.0  # seconds after a crash in which a task may still end by itself
 PAUSE_FACTOR = 100  # the pause after a search is this many times the search's duration
 LONGEST_PAUSE = 30.0  # seconds
@@ -60,7 +59,7 @@ class StrayTasks:
     def watch(self, dead: Process, title: str, loop: "AbstractEventLoop", search: Search) -> None:
         """Have the tasks of a server searched for later. Any thread may call this."""
         node = dead.node
-        if may_warn(node, KIND, title):
+        if may_warn(node, "stray_asyncio_task", title):
             self._add(node, loop, search, [Crashed(weakref.ref(dead), title, node.clock.now())])
 
     def _add(
@@ -86,7 +85,7 @@ class StrayTasks:
             for task, creator in search():
                 if (title := due.get(creator)) is not None:
                     text = WARNING.format(server=title, task=task)
-                    warn_once(node, KIND, text, LOG, subject=title)
+                    warn_once(node, "stray_asyncio_task", text, LOG, subject=title)
             pause = PAUSE_FACTOR * (node.clock.now() - began)
             self._pause = min(max(GRACE, pause), LONGEST_PAUSE)
         if recent := [one for one in pending if began - one.at < GRACE]:

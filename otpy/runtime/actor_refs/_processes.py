@@ -86,7 +86,9 @@ class Inbox:
             return methods[name].build(*message.args, **message.kwargs)
         if methods:  # the server will refuse the call, but Pykka's callers often drop the future
             server = type(loop.module).__qualname__
-            warn_once(self.node, "no request", NO_REQUEST.format(server=server, name=name))
+            warn_once(
+                self.node, "proxy_call_without_request", NO_REQUEST.format(server=server, name=name)
+            )
         return None
 
     def _ask(self, message: Any, future: "pykka.Future[Any]") -> None:

@@ -32,6 +32,7 @@ from otpy.distribution.directory import NoDirectory
 from otpy.distribution.inbox import pause_full_collections
 from otpy.runtime._default import offer_default_node
 from otpy.runtime._ending.old_terms import ORPHAN_RUNNING
+from otpy.runtime._mistakes import has_process_report
 from otpy.runtime.logger import HOOKS, LOG_THREAD, logger
 from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
@@ -75,7 +76,7 @@ LOG = logging.getLogger("otpy.run")
 
 def _is_no_report(record: logging.LogRecord) -> bool:
     """Return whether a log record is no report about a process."""
-    return not hasattr(record, "otpy_report")
+    return not has_process_report(record)
 
 
 class Program(Host):
