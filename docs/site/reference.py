@@ -39,6 +39,7 @@ from otpy.gen_stage._machine import Dispatcher
 from otpy.horde._api import callbacks
 from otpy.metrics._collector import METRICS
 from otpy.ra import Machine
+from otpy.runtime._warning_kinds import WARNINGS
 from otpy.terms.values import Duration
 from otpy.testing import plugin
 from otpy.tools import cli
@@ -63,6 +64,16 @@ FEW_NAMES = 3  # a page or class with more names begins with a list of them
 PLAIN = (str, int, float, NoneType)
 FENCED = r"^ *```(?s:.*?)^ *```$"
 SPAN = r"``(?s:.+?)``(?!`)|`[^`]+`"
+WARNING_FILTER = """\
+import logging
+
+
+def is_wanted(record: logging.LogRecord) -> bool:
+    report = getattr(record, "otpy_report", {})
+    return report.get("kind") != "unused_backoff"
+
+
+logging.getLogger("otpy.supervisor").addFilter(is_wanted)"""
 
 
 def pages() -> dict[str, str]:
@@ -73,6 +84,7 @@ def pages() -> dict[str, str]:
         "events": events_page(),
         "metrics": metrics_page(),
         "problems": problems_page(),
+        "warnings": warnings_page(),
     }
     texts = {name: "\n\n".join(filter(None, blocks)) for name, blocks in parts.items()}
     places = places_of(texts)
@@ -476,7 +488,7 @@ def linked(page: str, text: str, places: dict[str, str]) -> str:
         is_ambiguous = text.startswith((":", "(", "["), found.end())
         return f"[`{name}`]" if is_free and not is_ambiguous else f"[`{name}`]({place})"
 
-    pattern = rf"{FENCED}|^#.*|\[`[^`]+`\]\(|`(?P<name>\w[\w.]*)`|{SPAN}"
+    pattern = rf"{FENCED}|^#.*|^Logged by .*|\[`[^`]+`\]\(|`(?P<name>\w[\w.]*)`|{SPAN}"
     body = re.sub(pattern, link, text, flags=re.MULTILINE)
     definitions = "\n".join(f"[`{name}`]: {place}" for name, place in sorted(targets.values()))
     return f"{body}\n\n{definitions}".rstrip()
@@ -629,6 +641,48 @@ def problems_page() -> Iterator[str]:
         kind: [filled(escaped(f"{meaning}.")), subject and f"Subject: {escaped(subject)}."]
         for kind, (subject, meaning) in sorted(telemetry.PROBLEMS.items())
     }
+    yield from sections("Kinds", bodies)
+
+
+def warnings_page() -> Iterator[str]:
+    """Yield the page of the kinds of one-time warnings."""
+    yield "# One-time warnings"
+    yield filled(
+        "When otpy notices a likely mistake in your program or its setup, it logs a warning and "
+        "carries on. It does not repeat the warning each time the mistake takes effect, so a quiet "
+        "log does not mean that the mistake is gone. You can get the same warning again for "
+        "another class or table, from another node, or after a restart. Conditions that begin and "
+        "end, such as an outage of the database, are [lasting problems](problems.md) instead."
+    )
+    yield filled(
+        "Each kind of warning has a [stable](../stability.md#programs) name, although its message "
+        "may change. The log record has that name in `record.otpy_report`, as in "
+        '`{"label": "warning", "kind": "unused_backoff"}`, and the JSON log of `otpy run` has it '
+        "in the field `kind`. If you have only the message, search this page for a few of its "
+        "words."
+    )
+    yield "## Silencing a warning"
+    yield filled(
+        "If a warning is harmless in your program, add a filter to the logger that its entry "
+        "names. This filter drops `unused_backoff` and lets all other records through:"
+    )
+    yield code(WARNING_FILTER)
+    yield filled(
+        "Use the logger's full name, because Python does not apply a filter on the logger `otpy` "
+        "to the records of the loggers below it. The filter works with any handler, so you can "
+        "use it under `otpy run`, under uvicorn, and in a script that does not configure logging. "
+        "It also applies to the warnings of isolated code. Add it before you define or import your "
+        "servers, because otpy logs some warnings as soon as a class is defined."
+    )
+    bodies = {
+        name: [
+            f"Logged by {' or '.join(f'`{one}`' for one in kind.loggers)}, with the words:",
+            code(kind.quote, "text"),
+            filled(escaped(f"{kind.cause} {kind.remedy}")),
+        ]
+        for name, kind in sorted(WARNINGS.items())
+    }
+    yield "## All warnings"
     yield from sections("Kinds", bodies)
 
 

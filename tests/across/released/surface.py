@@ -125,7 +125,8 @@ def test_one(name, request):
 def main() -> None:
     """Print the surface."""
     os.environ["COLUMNS"] = "200"  # for the help of commands
-    for part in (names, command_line, fixtures, ini_options, django_app, routes, monitoring):
+    parts = (names, command_line, fixtures, ini_options, django_app, routes, monitoring)
+    for part in (*parts, warning_kinds):
         print(*part(), sep="\n")
 
 
@@ -393,6 +394,14 @@ def monitoring() -> Iterator[str]:
         yield " ".join([f"metric {name} {metric.kind}: options", *metric.labels])
     for kind in otpy.telemetry.PROBLEMS:
         yield f"problem {kind}: value"
+
+
+def warning_kinds() -> Iterator[str]:
+    """The names of the one-time warnings, if this version has any."""
+    table = "otpy.runtime._warning_kinds"
+    if importlib.util.find_spec(table) is not None:
+        for kind in importlib.import_module(table).WARNINGS:
+            yield f"warning {kind}: value"
 
 
 def fixtures() -> Iterator[str]:

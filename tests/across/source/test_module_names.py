@@ -30,6 +30,8 @@ def strings(node):
             pass
         case ast.Call(ast.Name("logger") | ast.Attribute(attr="getLogger")):
             pass
+        case ast.keyword("loggers"):  # in the table of one-time warnings
+            pass
         case _:
             for child in ast.iter_child_nodes(node):
                 yield from strings(child)

@@ -1,0 +1,867 @@
+"""The kinds of one-time warnings, from which ``docs/reference/warnings.md`` is generated.
+
+No running program imports this module. Users filter their logs by these names, so a name that has
+been released must not change.
+"""
+
+from typing import NamedTuple
+
+
+class Kind(NamedTuple):
+    """The entry of a warning in the reference. ``cause`` and ``remedy`` are Markdown."""
+
+    loggers: tuple[str, ...]
+    quote: str  # a part of the message, in which " … " stands for text that varies
+    cause: str
+    remedy: str
+
+
+WARNINGS: dict[str, Kind] = {
+    # Servers, supervisors and tasks.
+    "actor_name_in_kwargs": Kind(
+        loggers=("otpy.supervisor",),
+        quote="so the process has no name, and actor_ref will not find it",
+        cause=(
+            "The actor's `__init__` takes `**kwargs`, so `pykka_child` has passed `name=` to the "
+            "actor instead of naming its process."
+        ),
+        remedy=(
+            "To name the process, supervise a subclass whose `__init__` takes neither `name` nor "
+            "`**kwargs`. If the name is meant for the actor, make it an explicit parameter."
+        ),
+    ),
+    "callback_as_separate_process": Kind(
+        loggers=("otpy.gen_server",),
+        quote="has used otpy as a separate process",
+        cause=(
+            "An async callback of a server that does not run on the event loop has used otpy, and "
+            "got a temporary process for that. The pid, links and subscriptions of that process "
+            "end with the callback."
+        ),
+        remedy=(
+            "To run the whole server on the event loop, define `init` with `async def` and without "
+            "a decorator."
+        ),
+    ),
+    "callback_mode_as_method": Kind(
+        loggers=("otpy.gen_server",),
+        quote="defines callback_mode as a method, which otpy never calls",
+        cause=(
+            "A `GenStatem` defines `callback_mode` as a method. otpy ignores it, so each event "
+            "goes to the method that is named after the state."
+        ),
+        remedy=(
+            "Declare the mode as a class option, as in `class Door(GenStatem, "
+            'callback_mode="handle_event_function")`.'
+        ),
+    ),
+    "full_partition": Kind(
+        loggers=("otpy.gen_stage",),
+        quote="drops events, because the buffer of a partition is full",
+        cause=(
+            "The consumer of one partition is slower than the producer, so the producer drops that "
+            "partition's events."
+        ),
+        remedy=(
+            "To make the producer wait for its slowest consumer, give the `PartitionDispatcher` "
+            'the option `when_full="wait"`.'
+        ),
+    ),
+    "missing_tick_interval": Kind(
+        loggers=("otpy.gen_server",),
+        quote="is never called, because the class has no interval",
+        cause="A class defines `handle_tick` but has no interval, so it gets no ticks.",
+        remedy=(
+            "Give the class the option `every=`, such as `every=60` for a tick each minute. If it "
+            "should get no ticks, write `every=None`."
+        ),
+    ),
+    "misspelt_start_link": Kind(
+        loggers=("otpy.supervisor",),
+        quote="but a supervisor calls start_link; is the name misspelt?",
+        cause=(
+            "A class has a class method whose name is close to `start_link`. A supervisor ignores "
+            "that method, including any name that it gives to the process."
+        ),
+        remedy="Rename the method to `start_link`.",
+    ),
+    "proxy_call_without_request": Kind(
+        loggers=("otpy.gen_server",),
+        quote="which is not a request, so nothing has run",
+        cause=(
+            "A Pykka proxy has called a method of a server that is not a request method, so the "
+            "method has not run."
+        ),
+        remedy="Put `@gen_server.request` above the method, even if the class only inherits it.",
+    ),
+    "request_returns_generator": Kind(
+        loggers=("otpy.gen_server",),
+        quote="a generator, whose code runs in the caller",
+        cause=(
+            "A request method has returned a generator. Its code runs in the caller instead of the "
+            "server, so its changes to the state are not saved."
+        ),
+        remedy="Return a list instead.",
+    ),
+    "request_returns_ok": Kind(
+        loggers=("otpy.gen_server",),
+        quote="which goes to the caller and does not replace the state",
+        cause=(
+            "A request method has returned `Ok(...)`, as `init` does. The caller gets that object "
+            "as the reply, and it does not replace the state."
+        ),
+        remedy="Return the reply itself, or `Reply(reply, new_state)`.",
+    ),
+    "returned_starter": Kind(
+        loggers=("otpy.supervisor",),
+        quote="which started it with start_link, has returned",
+        cause=(
+            "A supervisor has stopped, because the code that started it with `start_link` has "
+            "returned."
+        ),
+        remedy=(
+            "Start it from code that lasts as long as the program, or call `process.unlink(pid)` "
+            "after the start. If it is meant to end there, stop it before you return."
+        ),
+    ),
+    "skipped_terminate": Kind(
+        loggers=("otpy.gen_server", "otpy.gen_statem"),
+        quote="is shut down without running its terminate",
+        cause=(
+            "A server has a `terminate`, but its supervisor has stopped it without running that "
+            "callback. This record has the level `INFO`."
+        ),
+        remedy="To run the callback, give the class the option `terminate_on_shutdown=True`.",
+    ),
+    "stray_asyncio_task": Kind(
+        loggers=("otpy.gen_server",),
+        quote="which it created with asyncio, is still running",
+        cause=(
+            "A server has crashed or was killed, but an asyncio task that it created is still "
+            "running, and the restarted server may create another."
+        ),
+        remedy=(
+            "Start such work with `task.start_link`, so that it ends with the server. If the task "
+            "belongs to a shared client, such as a connection pool, it is harmless and you can "
+            "silence the warning."
+        ),
+    ),
+    "swapped_state_parameter": Kind(
+        loggers=("otpy.gen_server",),
+        quote="seems to have swapped two parameters",
+        cause=(
+            "A callback such as `handle_info` has the parameter `state` first, so that parameter "
+            "gets the message. Only request methods take the state first."
+        ),
+        remedy="Swap the parameters, as in `handle_info(self, message, state)`.",
+    ),
+    "uncopied_context_variable": Kind(
+        loggers=("otpy.peer",),
+        quote="cannot be copied, so an isolated task lacks it",
+        cause=(
+            "An isolated task runs in another OS process, and a context variable of its caller "
+            "cannot be copied there."
+        ),
+        remedy=(
+            "If the task needs the value, pass it as an argument in a form that can be copied. "
+            "Otherwise you can silence the warning."
+        ),
+    ),
+    "unused_backoff": Kind(
+        loggers=("otpy.supervisor",),
+        quote="has backoff=, but is never restarted",
+        cause=(
+            'A child has `backoff=`, but its restart type is "temporary", which is the default for '
+            "tasks. Such a child is never restarted."
+        ),
+        remedy='To keep it running, give it `restart="permanent"`. Otherwise remove `backoff=`.',
+    ),
+    "unused_callback": Kind(
+        loggers=("otpy.gen_server",),
+        quote="but otpy calls that only for the process of a key",
+        cause=(
+            "A class has `save_state`, but was started as an ordinary server. Only a horde calls "
+            "that callback, so the state is not saved."
+        ),
+        remedy="Let a horde start the server, by sending it requests with `horde.call`.",
+    ),
+    "unused_stream": Kind(
+        loggers=("otpy.task",),
+        quote="for any item, because its result was never iterated",
+        cause=(
+            "A stream of tasks was dropped before anything iterated over it, so none of its tasks "
+            "has run."
+        ),
+        remedy="Loop over the stream, or pass it to `list`.",
+    ),
+    "wrong_kind_of_name": Kind(
+        loggers=("otpy.gen_server",),
+        quote="a cast to … was dropped",
+        cause=(
+            "A cast was dropped because no process has its name, and the name seems to be of the "
+            'wrong kind. For example, the cast went to `"mailer"`, but the server has the name '
+            '`Global("mailer")`.'
+        ),
+        remedy="Use the name that the end of the message suggests.",
+    ),
+    # Values that travel or are saved.
+    "incomplete_conversion": Kind(
+        loggers=("otpy.mesh",),
+        quote="because its conversion lacks",
+        cause=(
+            "A field has a conversion in `@formerly`, but a value has arrived without the old "
+            "fields that the conversion takes. The field gets its default instead."
+        ),
+        remedy=(
+            "Check that the parameters of the conversion have the names of the old fields. If the "
+            "value is older than those fields and the default is right for it, you need not act."
+        ),
+    ),
+    "uncopied_attribute": Kind(
+        loggers=("otpy.mesh",),
+        quote="is copied without its",
+        cause=(
+            "An object was sent or saved without one of its attributes or without its type "
+            "arguments, for the reason at the end of the message."
+        ),
+        remedy=(
+            "If the copy needs the attribute, give it a value that otpy can send. If it is only a "
+            "cache or a connection, you can silence the warning."
+        ),
+    ),
+    "unknown_fields": Kind(
+        loggers=("otpy.mesh",),
+        quote="arrive with fields that the class lacks on this node",
+        cause=(
+            "A value has fields that its class lacks on this node, so the node has read it without "
+            "them. This is expected during a deploy that adds a field."
+        ),
+        remedy=(
+            "Finish the deploy before you rely on the new field. If you have renamed or removed "
+            "the field, declare that with `@formerly`."
+        ),
+    ),
+    "unknown_request_argument": Kind(
+        loggers=("otpy.gen_server",),
+        quote="on this node, and runs without it",
+        cause=(
+            "A caller has passed an optional argument that the request method lacks on this node, "
+            "so the method has run without it. The caller usually runs another release of your "
+            "program."
+        ),
+        remedy="Deploy the new parameter to all nodes before callers begin to pass it.",
+    ),
+    # Hordes and durable servers.
+    "changed_read_only_state": Kind(
+        loggers=("otpy.gen_server",),
+        quote="has read_only=True, but the state has changed while it ran",
+        cause=(
+            "A request method with `read_only=True` has changed the state. The node ignores that "
+            "option for this method from now on."
+        ),
+        remedy="Remove `read_only=True`, or make the change in another request.",
+    ),
+    "key_of_two_types": Kind(
+        loggers=("otpy.horde",),
+        quote="two servers",
+        cause=(
+            'The keys `7` and `"7"`, or a UUID and its string, run on one node as two servers of '
+            "one class, each with its own state. otpy notices this only if both run on the same "
+            "node at the same time."
+        ),
+        remedy="Convert an id that comes from a URL or from JSON before you use it as a key.",
+    ),
+    "merged_saves": Kind(
+        loggers=("otpy.gen_server",),
+        quote="has too many unsaved changes, so save_state will not see each of them",
+        cause=(
+            "A durable server changes its state faster than it can save it, so `save_state` gets "
+            "several changes at once."
+        ),
+        remedy=(
+            "Send its requests with `horde.call` or `horde.cast`, which are held back until the "
+            "saves have caught up."
+        ),
+    ),
+    "never_idle_server": Kind(
+        loggers=("otpy.gen_server",),
+        quote="Timers keep a server of the class",
+        cause="A server's timers keep it running long after the horde's `idle_timeout` has passed.",
+        remedy=(
+            "For periodic work, use `every=` and `handle_tick`, which let an idle server stop. For "
+            "a deadline, use `horde.set_alarm`. A server that stops loses its state, unless that "
+            "state is saved."
+        ),
+    ),
+    "no_rows_in_test_case": Kind(
+        loggers=("otpy.gen_server",),
+        quote="writes no rows in a TestCase",
+        cause=(
+            "A `horde.Row` writes nothing in Django's `TestCase`, because the test's rollback "
+            "could not undo those writes."
+        ),
+        remedy=(
+            "If the test queries the table, use `TransactionTestCase` or "
+            "`django_db(transaction=True)`."
+        ),
+    ),
+    "replaced_saved_state": Kind(
+        loggers=("otpy.gen_server",),
+        quote="has called horde.handed_over() and returned another state",
+        cause=(
+            "`init` has read the saved or moved state with `horde.handed_over`, but has returned a "
+            "different state, which replaces it."
+        ),
+        remedy=(
+            "Unless this is a migration, return the state that you were given, as in "
+            "`Ok(horde.handed_over(default=[]))`."
+        ),
+    ),
+    "row_function_without_return": Kind(
+        loggers=("otpy.horde",),
+        quote="can end without returning a value",
+        cause=(
+            "The function of a `horde.Row` has a path without a return value. On that path, otpy "
+            "deletes the server's row from your table."
+        ),
+        remedy=(
+            "Return a dict on every path, or write `return None` where the server should have no "
+            "row."
+        ),
+    ),
+    "rows_in_another_database": Kind(
+        loggers=("otpy.gen_server",),
+        quote="Queries may not find the rows of",
+        cause=(
+            "Django routes the model of a `horde.Row` to one database, but the horde writes the "
+            "rows to another, so your queries may not find them."
+        ),
+        remedy=(
+            "Route the model to the horde's database. If the horde has not saved any states yet, "
+            "you can instead give it a `DatabaseStore` for the model's database."
+        ),
+    ),
+    "rows_of_unknown_class": Kind(
+        loggers=("otpy.supervisor",),
+        quote="but none of its nodes has that class",
+        cause="The horde's table has saved states of a class that none of its nodes has loaded.",
+        remedy=(
+            "If you have renamed or moved the class, declare its old name with `@formerly`, or its "
+            "servers begin again with new states. Otherwise import the class when the program "
+            "starts."
+        ),
+    ),
+    "rows_shared_with_another_script": Kind(
+        loggers=("otpy.supervisor",),
+        quote="that a script with another file name has saved",
+        cause=(
+            "A class in your main script uses states that a script with another file name has "
+            "saved."
+        ),
+        remedy=(
+            "If you have only renamed the script, you need not act. If the other script is a "
+            "different program, give the two hordes different names. The servers of the horde that "
+            "you rename then begin with new states."
+        ),
+    ),
+    "rows_under_two_names": Kind(
+        loggers=("otpy.supervisor",),
+        quote="because the file was run in two ways",
+        cause=(
+            "A file has run in two ways, such as a script and a module, and has saved the same "
+            "keys under two names of its class. The program uses the rows with the first name in "
+            "the message."
+        ),
+        remedy=(
+            "Compare the two states before you delete either row from the table `otpy_keys`, "
+            "because changes that were saved only in that row are then lost."
+        ),
+    ),
+    "shared_class_attribute": Kind(
+        loggers=("otpy.gen_server",),
+        quote="has no annotation, so it is not a field",
+        cause=(
+            "A class in a saved state has a container, such as a list, as a class attribute "
+            "without an annotation. All servers of the node share that container, and changes to "
+            "it are not saved."
+        ),
+        remedy=(
+            "Make it a field, as in `items: list = field(default_factory=list)`. If it is meant to "
+            "be shared, annotate it with `ClassVar`."
+        ),
+    ),
+    "slow_saves": Kind(
+        loggers=("otpy.gen_server",),
+        quote="gets calls faster than it can save their changes",
+        cause=(
+            "A durable server gets calls faster than it can save their changes, so it drops the "
+            "calls that have timed out."
+        ),
+        remedy=(
+            "If `save_state` writes the whole state, give the horde `share_saves=True`. Do not use "
+            "that option if `save_state` writes only the latest change, because the other changes "
+            "would be lost."
+        ),
+    ),
+    "state_in_self": Kind(
+        loggers=("otpy.gen_server",),
+        quote="as the state, but self is not saved",
+        cause=(
+            "The `init` of a durable server returns `self` or one of its attributes as the state. "
+            "At the next start the saved state replaces that object, so changes that you make "
+            "through `self` are lost."
+        ),
+        remedy=(
+            "Return a separate object from `init`, and change it only through the `state` "
+            "parameter of each callback."
+        ),
+    ),
+    "state_saved_without_row": Kind(
+        loggers=("otpy.supervisor",),
+        quote="has saved an unchanged state of",
+        cause=(
+            "The `horde.Row` of an unchanged state was refused, so the horde has saved the state "
+            "without a row in your table. The state from `init` often lacks values that the table "
+            "requires."
+        ),
+        remedy="Let the function of the `horde.Row` return `None` for that state.",
+    ),
+    "uncopied_initial_state": Kind(
+        loggers=("otpy.gen_server",),
+        quote="init keeps its state, or a part of it, in",
+        cause=(
+            "`init` keeps a second reference to the state that it returns, so otpy cannot give the "
+            "server a copy. New servers then share whatever `init` has not created itself, and "
+            "changes through that reference can be lost after a restart."
+        ),
+        remedy="Use only the `state` parameter of each callback.",
+    ),
+    "unmovable_state": Kind(
+        loggers=("otpy.horde",),
+        quote="in a move to another node",
+        cause=(
+            "A server's state contains a value that cannot be sent to another node. When the "
+            "server moves, as in a deploy, it loses its state or its unsaved changes."
+        ),
+        remedy=(
+            "Keep only data in the state, and keep objects such as connections and locks in "
+            "attributes of `self`."
+        ),
+    ),
+    "unread_hand_off": Kind(
+        loggers=("otpy.gen_server",),
+        quote="will start again with the result of hand_off as its whole state",
+        cause=(
+            "A class has `hand_off`, but its `init` does not call `horde.handed_over`. The server "
+            "therefore starts again with the result of `hand_off` as its whole state."
+        ),
+        remedy="Call `horde.handed_over` in `init`, and rebuild the state from the result.",
+    ),
+    "unsafe_horde_database": Kind(
+        loggers=("otpy.horde",),
+        quote="the database of the horde … is unsafe",
+        cause=(
+            "The horde's database has a setting with which it can lose or refuse a save, such as "
+            "`fsync = off` in PostgreSQL."
+        ),
+        remedy=(
+            "Change the setting as the message says. If the data is disposable, as in tests, you "
+            "can silence the warning."
+        ),
+    ),
+    "unsaved_attribute": Kind(
+        loggers=("otpy.gen_server",),
+        quote="but attributes of self are not saved",
+        cause=(
+            "A durable server has no state, and has changed an attribute of `self`. Only the state "
+            "is saved, so that change is lost when the server stops."
+        ),
+        remedy=(
+            "Return the data from `init` as the state, and change it through the `state` parameter "
+            "of each callback."
+        ),
+    ),
+    "unsaved_task_result": Kind(
+        loggers=("otpy.gen_server",),
+        quote="cannot be saved, so its function runs again",
+        cause=(
+            "A saved task has returned a value that cannot be saved. Its function therefore runs "
+            "again if the server crashes or restarts before it has handled the result."
+        ),
+        remedy="Return plain data, such as `response.json()` instead of the response.",
+    ),
+    "unsearched_task_table": Kind(
+        loggers=("otpy.gen_server",),
+        quote="cannot search its table for failed tasks",
+        cause=(
+            "The horde's search for failed tasks keeps failing, although the database answers "
+            "other queries. The problem `horde_tasks` may therefore be missing or out of date."
+        ),
+        remedy=(
+            "Run `otpy tasks` to list the failed tasks, and look in the database's log for the "
+            "reason why the query fails."
+        ),
+    ),
+    "unused_rows_of_another_script": Kind(
+        loggers=("otpy.supervisor",),
+        quote="which may belong to another script",
+        cause=(
+            "The horde's table has states of a class with the same name that another script may "
+            "have saved, so your class does not use them."
+        ),
+        remedy=(
+            "If the states belong to your class, add the `@formerly` line from the message. Do not "
+            "add it otherwise, because the two scripts would overwrite each other's states."
+        ),
+    ),
+    "unverified_horde_database": Kind(
+        loggers=("otpy.gen_server",),
+        quote="because this node may not add and delete rows",
+        cause=(
+            "Two nodes of a horde check that they use the same database by writing a row, and the "
+            "database keeps refusing that write."
+        ),
+        remedy=(
+            "Give this node's database role the right to insert and delete rows in the table "
+            "`otpy_keys`."
+        ),
+    ),
+    # Singletons, elections and fences.
+    "election_behind_pooler": Kind(
+        loggers=("otpy.election",),
+        quote="leads to a pooler",
+        cause=(
+            "The election's URL leads to a connection pooler, which does not pass on PostgreSQL's "
+            "notifications. When a leader steps down, its successor therefore waits until the "
+            "lease has expired."
+        ),
+        remedy=(
+            "Give the election the URL of the server itself in `direct=`. Under `otpy lead`, put "
+            "that URL into `OTPY_ELECTION`."
+        ),
+    ),
+    "fence_at_module_level": Kind(
+        loggers=("otpy.election",),
+        quote="covers only the present transaction",
+        cause=(
+            "`election.fence` was called with a connection at the top level of a module. For a "
+            "connection, the fence covers only the present transaction, so this call protects no "
+            "leader."
+        ),
+        remedy="Call it first in each of the leader's transactions.",
+    ),
+    "global_name_on_every_host": Kind(
+        loggers=("otpy.global",),
+        quote="is known only on this host, so its process runs on every host",
+        cause=(
+            "With `OTPY_CLUSTER=none`, a `Global` name is known only on its own host, so each host "
+            "runs a process with that name."
+        ),
+        remedy=(
+            "To run the process only once, hold an election in your database with "
+            "`election.in_database`. If you have only one host, you can silence the warning."
+        ),
+    ),
+    "global_name_without_cluster": Kind(
+        loggers=("otpy.global",),
+        quote="is connected to no other program",
+        cause=(
+            "A process has taken a `Global` name on a node that cannot connect to other nodes, so "
+            "each running program may have a process with that name."
+        ),
+        remedy=(
+            'Start the node with a name, as in `start_node("NAME@HOST")`. If you run only one '
+            "program, you can silence the warning."
+        ),
+    ),
+    "refused_election_notices": Kind(
+        loggers=("otpy.election",),
+        quote="a key that is given back is noticed only when its time is up",
+        cause=(
+            "The election's database refuses to send or deliver notifications. When a leader steps "
+            "down, its successor therefore waits until the lease has expired."
+        ),
+        remedy=(
+            "Allow `LISTEN` and `NOTIFY` in PostgreSQL, or subscriptions in Redis. If the slower "
+            "takeover is acceptable, you can silence the warning."
+        ),
+    ),
+    "repeatable_token": Kind(
+        loggers=("otpy.election",),
+        quote="after a failover of PostgreSQL, a token may be given again",
+        cause=(
+            "The database hides PostgreSQL's timeline, as Aurora does. After a failover of the "
+            "database, a new leader may therefore get a token that an earlier leader had."
+        ),
+        remedy=(
+            "If your service allows it, let the role call `pg_walfile_name` and "
+            "`pg_current_wal_lsn`. Otherwise do not rely on tokens being unique across a failover."
+        ),
+    ),
+    "second_election_table": Kind(
+        loggers=("otpy.election",),
+        quote="the table otpy_elections exists in the schema",
+        cause=(
+            "Another schema of the database also has a table `otpy_elections`, and each table "
+            "elects a leader of its own."
+        ),
+        remedy=(
+            "Give all candidates of an election the same `schema=`, or give their roles the same "
+            "`search_path`."
+        ),
+    ),
+    "shared_singleton_name": Kind(
+        loggers=("otpy.gen_server",),
+        quote="so only one of them runs in the cluster",
+        cause=(
+            "Two different classes have the same global name or the same election, so one of them "
+            "waits for as long as the other runs."
+        ),
+        remedy="If both should run, give each its own name.",
+    ),
+    "uncommitted_block": Kind(
+        loggers=("otpy.election",),
+        quote="savepoint",
+        cause=(
+            "`election.fence(connection)` was called before psycopg's `with "
+            "connection.transaction():`, so that block was only a savepoint. The callback has "
+            "returned with its writes uncommitted."
+        ),
+        remedy="Call the fence inside the block.",
+    ),
+    "unfenced_leader": Kind(
+        loggers=("otpy.election",),
+        quote="uses a database that has election.fence, but it is not elected in that database",
+        cause=(
+            "A leader uses a fenced database, but was elected elsewhere. Its transactions are not "
+            "fenced, so they may commit while its successor is working."
+        ),
+        remedy=(
+            "Elect it in that database with `election.in_database`, or in Django with "
+            "`DatabaseElection`."
+        ),
+    ),
+    "unfenced_statement": Kind(
+        loggers=("otpy.election",),
+        quote="sends a statement that cannot run in a transaction",
+        cause=(
+            "A leader has sent a statement that cannot run in a transaction, such as `VACUUM`. The "
+            "fence checks the lease before the statement, but a successor does not end it."
+        ),
+        remedy=(
+            "Make sure that the statement does no harm if it is still running when another leader "
+            "begins."
+        ),
+    ),
+    "unsafe_election_database": Kind(
+        loggers=("otpy.election",),
+        quote="two may lead in … because of",
+        cause=(
+            "The election's MySQL or Redis server has a setting with which it can forget a lease, "
+            "so two processes may lead at once."
+        ),
+        remedy="Change the setting as the message says.",
+    ),
+    "url_as_election_name": Kind(
+        loggers=("otpy.election",),
+        quote="the first argument is the name, not the URL",
+        cause=(
+            "The first argument of `election.Postgres` looks like a URL, but otpy takes it as the "
+            "name of the election."
+        ),
+        remedy="Pass a name first, and the URL as `url=`.",
+    ),
+    "work_outlives_term": Kind(
+        loggers=("otpy.process",),
+        quote="but otpy cannot stop what has begun during it",
+        cause=(
+            "A thread, or a task or timer of asyncio, began during a leader's term and has "
+            "outlived it, so it may now work beside the successor."
+        ),
+        remedy=(
+            "Keep the leader's function waiting and stop that work in a `finally` block, or run "
+            "the function in a task with `isolated=True`. If the term has lost a lease, otpy logs "
+            "the message every time, and this name does not apply to it."
+        ),
+    ),
+    "writing_follower": Kind(
+        loggers=("otpy.election",),
+        quote="but goes on writing to the database",
+        cause=(
+            "A process that no longer leads has written to the database, for example from a timer "
+            "that outlived its term. The fence does not cover a follower, so these writes commit "
+            "beside those of the next leader."
+        ),
+        remedy="Do the leader's work in `handle_tick`, or in a linked task that `elected` starts.",
+    ),
+    # Cron.
+    "cron_on_every_host": Kind(
+        loggers=("otpy.cron",),
+        quote="cron uses its default ledger, which is a file on this host",
+        cause=(
+            "With `OTPY_CLUSTER=none` and the default ledger, each host has a ledger of its own, "
+            "so each job runs on every host."
+        ),
+        remedy=(
+            'Give `Cron` the URL of a shared database in its option "ledger". If you have only one '
+            "host, you can silence the warning."
+        ),
+    ),
+    "damaged_cron_ledger": Kind(
+        loggers=("otpy.cron",),
+        quote="so cron may repeat or miss a slot",
+        cause=(
+            "SQLite's integrity check has found damage in the file of cron's ledger, so cron may "
+            "repeat or miss a run."
+        ),
+        remedy=(
+            "Rebuild the file with the command `.recover` of `sqlite3`. If you restore an older "
+            "copy instead, the runs since then may be repeated, and newer stored entries are lost."
+        ),
+    ),
+    "missing_cron_table": Kind(
+        loggers=("otpy.cron",),
+        quote="cron lacks the right to create or use the table",
+        cause=(
+            "Cron's database role may not create or use the table `otpy_cron_definition`. If an "
+            "entry is replaced while one of its runs is unfinished, that run therefore fails "
+            "instead of being retried."
+        ),
+        remedy=(
+            "Print the missing statements with `otpy cron sql`, and have the owner of the tables "
+            "run them."
+        ),
+    ),
+    "second_cron_ledger": Kind(
+        loggers=("otpy.cron",),
+        quote="has a ledger of cron that this role's search_path does not lead to",
+        cause=(
+            "Another schema of the database has a ledger of cron too. If programs with the same "
+            "jobs use different ledgers, each of them runs every job."
+        ),
+        remedy=(
+            'To share the other ledger, name its schema in the option "schema" of `Cron`. For a '
+            "separate application, name that application's own schema."
+        ),
+    ),
+    "unknown_cron_job": Kind(
+        loggers=("otpy.cron",),
+        quote="waits, because no running node has its job",
+        cause=(
+            "`cron.add` has stored an entry whose job no running node has declared, so the entry "
+            "does not run yet."
+        ),
+        remedy=(
+            'Check the job\'s name, and declare it in the option "jobs" of `Cron`. To delete the '
+            "entry, call `cron.remove`."
+        ),
+    ),
+    "unsafe_cron_database": Kind(
+        loggers=("otpy.cron",),
+        quote="cron may repeat or lose slots, because of",
+        cause=(
+            "The MySQL or Redis server of cron's ledger has a setting with which it can lose "
+            "writes, so cron may repeat or miss a run."
+        ),
+        remedy="Change the setting as the message says.",
+    ),
+    "write_outside_slot_transaction": Kind(
+        loggers=("otpy.django",),
+        quote="which covers only the ledger's own connection",
+        cause=(
+            "A job has written to a Django database inside `slot.transaction()`, but that "
+            "transaction belongs to another connection. The writes are not rolled back with it, so "
+            "another attempt repeats them."
+        ),
+        remedy="Give `Cron` a `DatabaseLedger` for that database.",
+    ),
+    # Databases, web servers and metrics.
+    "bad_database_port": Kind(
+        loggers=("otpy.node",),
+        quote="has a host= whose port is not a number from 1 to 65535",
+        cause=(
+            "A PostgreSQL URL lists a host with an invalid port, so otpy cannot use that host, "
+            "even after a failover."
+        ),
+        remedy="Write each host as in `host=db1:5432`.",
+    ),
+    "collector_without_node": Kind(
+        loggers=("otpy.metrics",),
+        quote="metrics.collector() finds no node",
+        cause=(
+            "Metrics were requested while the program had no default node, so the collector has "
+            "returned none."
+        ),
+        remedy=(
+            "Pass the node to `metrics.collector`. If the request only came before the node had "
+            "started, you need not act."
+        ),
+    ),
+    "exposed_table": Kind(
+        loggers=("otpy.node",),
+        quote="so Supabase's public API may be able to read or change it",
+        cause=(
+            "The role `anon` or `authenticated` has rights on one of otpy's tables, so Supabase's "
+            "public API may be able to read or change it."
+        ),
+        remedy=(
+            "Make sure that otpy's own role does not depend on these rights. Then have the table's "
+            "owner run the `REVOKE` statement from the message."
+        ),
+    ),
+    "missing_django_app": Kind(
+        loggers=("otpy.wsgi",),
+        quote="the setting OTPY starts no children until",
+        cause=(
+            "A Django project has the setting `OTPY`, but not the app that reads it, so no "
+            "children start."
+        ),
+        remedy='Add "otpy.django" to `INSTALLED_APPS`.',
+    ),
+    "missing_django_children": Kind(
+        loggers=("otpy.wsgi",),
+        quote="otpy runs nothing, because the settings have no",
+        cause=(
+            'The app "otpy.django" is installed, but the settings name no children, so otpy runs '
+            "nothing."
+        ),
+        remedy=(
+            'Name your list of children in the settings, as in `OTPY = {"CHILDREN": '
+            '"shop.jobs.children"}`.'
+        ),
+    ),
+    "recycled_worker": Kind(
+        loggers=("otpy.wsgi",),
+        quote="this worker serves nothing while its tree stops",
+        cause=(
+            "gunicorn replaces its workers after a number of requests, and these workers also run "
+            "your children. Each replacement stops those children, and kills the jobs that do not "
+            "finish in time."
+        ),
+        remedy=(
+            'Run the children in a separate program with `otpy run`. In Django, set `"IN_WORKERS": '
+            "False` and use `manage.py otpy run`."
+        ),
+    ),
+    "second_node_table": Kind(
+        loggers=("otpy.discovery",),
+        quote="there is another table otpy_nodes in the schema",
+        cause=(
+            "Another schema of the database also has a table `otpy_nodes`. The nodes of each table "
+            "form a separate cluster, and each cluster runs its own jobs."
+        ),
+        remedy=(
+            "If you want one cluster, give all roles the same `search_path`, and drop the tables "
+            "that are no longer used."
+        ),
+    ),
+    "worker_port_taken": Kind(
+        loggers=("otpy.asgi",),
+        quote="other hosts may not find these workers",
+        cause=(
+            "No web worker could listen on the node's port, usually because another program has "
+            "it. The workers use other ports instead, where other hosts may not find them."
+        ),
+        remedy="Free the port, or give this application a port of its own.",
+    ),
+}
