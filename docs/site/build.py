@@ -72,6 +72,18 @@ def toctree(entries: list[str], *options: str) -> str:
     return "\n".join(("\n```{toctree}", *options, "", *entries, "```\n"))
 
 
+def add_moves(pages: dict[str, str]) -> None:
+    """Leave a link at the old place of each page and heading in ``moved.txt``."""
+    for old, new in re.findall(r"(?m)^(\w\S+) (\S+)$", (SITE / "moved.txt").read_text()):
+        page, _, heading = old.partition("#")
+        target = posixpath.relpath(new, posixpath.dirname(page) or ".")
+        if heading:
+            pages[page] += f"\n{{#{heading} .moved}}\nThis section [has moved]({target}).\n"
+        else:
+            notice = f"{{.moved-page}}\nThis page [has moved]({target}).\n"
+            pages[page] = f"---\norphan: true\nnosearch: true\n---\n# Moved\n\n{notice}"
+
+
 def sources() -> dict[str, str]:
     """Return the text of each page of the site."""
     pages: dict[str, str] = {}
@@ -93,6 +105,7 @@ def sources() -> dict[str, str]:
     pages["examples/index.md"] += toctree([folder.name for folder in examples], ":hidden:")
     generated = sorted(page.removesuffix(".md") for page in pages if page.startswith("reference/"))
     pages["reference.md"] += toctree(generated, ":hidden:")
+    add_moves(pages)
     return pages
 
 

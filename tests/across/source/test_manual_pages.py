@@ -14,11 +14,16 @@ import pytest
 from tests.across.docs import shop
 from tests.across.docs.pages import GENERATED, PAGES, WRITTEN
 from tests.helpers.paths import DOCS, ROOT
+from tests.helpers.releases import LATEST, git, needing_history
 
 
 @cache
 def anchors(page: Path) -> set[str]:
-    headings = re.findall(r"^#+ (.+)", page.read_text(), re.MULTILINE)
+    return anchors_in(page.read_text())
+
+
+def anchors_in(text: str) -> set[str]:
+    headings = re.findall(r"^#+ (.+)", text, re.MULTILINE)
     found = Counter(re.sub(r"[^\w -]", "", one.lower()).replace(" ", "-") for one in headings)
     return {*found, *(f"{one}-{number}" for one in found for number in range(1, found[one]))}
 
@@ -97,3 +102,54 @@ def test_the_whole_file_is_made_of_the_parts_that_the_pages_show():
     files = shop.files_after("refunds")
     parts, whole = files["orders.py"], files["complete_orders.py"]
     assert sorted(filter(None, parts.splitlines())) == sorted(filter(None, whole.splitlines()))
+
+
+def moves() -> dict[str, str]:
+    return dict(re.findall(r"(?m)^(\w\S+) (\S+)$", (DOCS / "site/moved.txt").read_text()))
+
+
+def test_links_to_the_latest_release_still_lead_somewhere() -> None:
+    with needing_history():
+        files = git("ls-tree", "-r", "--name-only", LATEST, "docs").decode().split()
+        texts = {one: git("show", f"{LATEST}:{one}").decode() for one in files if one[-3:] == ".md"}
+    lost = set()
+    for file, text in texts.items():
+        page = file.removeprefix("docs/")
+        if (DOCS / page).exists():
+            prose = re.sub(r"(?ms)^(`{3,}).*?^\1", "", text)
+            lost |= {f"{page}#{one}" for one in anchors_in(prose) - anchors(DOCS / page)}
+        else:
+            lost.add(page)
+    assert lost - moves().keys() == set(), "add these to docs/site/moved.txt"
+
+
+def test_each_move_leads_from_a_place_that_is_gone_to_one_that_exists() -> None:
+    def exists(place: str) -> bool:
+        page, _, heading = place.partition("#")
+        return (DOCS / page).exists() and (not heading or heading in anchors(DOCS / page))
+
+    assert {old: new for old, new in moves().items() if exists(old) or not exists(new)} == {}
+
+
+# These pages are for look-up or orientation, or are for people who work on otpy itself.
+WITHOUT_CAVEATS = {
+    *("README", "choosing", "glossary", "how-it-works", "mistakes", "production"),
+    *("departures", "porting-reference", "reference", "speed", "stability", "troubleshooting"),
+    *("CONTRIBUTING", "architecture", "benchmarks", "internals", "releasing", "tests", "writing"),
+}
+MAX_CAVEATS = 8
+
+
+def test_each_guide_ends_with_a_short_list_of_caveats() -> None:
+    for page in DOCS.glob("*.md"):
+        if page.stem not in WITHOUT_CAVEATS:
+            title, _, last = page.read_text().rpartition("\n## ")[2].partition("\n")
+            assert title == "Caveats", page.name
+            assert 0 < last.count("\n- **") <= MAX_CAVEATS, page.name
+
+
+@pytest.mark.parametrize(
+    ("words", "home"), [(r"SQL\s+injection", "cluster"), (r"\| 8 s \||\b8\s+seconds", "deploy")]
+)
+def test_a_rule_stands_on_one_page(words: str, home: str) -> None:
+    assert [page.stem for page in PAGES if re.search(words, page.read_text())] == [home]
