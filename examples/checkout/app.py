@@ -18,7 +18,7 @@ status ``payment unknown`` and keeps its item, and the log names the charge for 
 
 The data is in the SQLite file ``checkout.db``, unless ``CHECKOUT_STORE`` has another URL.
 To run it on several hosts, set ``OTPY_CLUSTER`` to that URL too. Also give all hosts the same
-random ``OTPY_COOKIE``, so that an SQL injection cannot admit a node; see ``docs/cluster.md``.
+random ``OTPY_COOKIE``; ``docs/cluster.md`` says why.
 """
 
 from contextlib import suppress

@@ -9,7 +9,7 @@ conversation can take part in it.
 
 The data is in the SQLite file ``llm_chat.db``, unless ``LLM_CHAT_STORE`` has another URL.
 To run it on several hosts, set ``OTPY_CLUSTER`` to that URL too. Also give all hosts the same
-random ``OTPY_COOKIE``, so that an SQL injection cannot admit a node; see ``docs/cluster.md``.
+random ``OTPY_COOKIE``; ``docs/cluster.md`` says why.
 """
 
 from dataclasses import asdict

@@ -114,6 +114,11 @@ class ChildSpec(DataClass, frozen=True):
       node reports ``child_failing`` at once. A ``backoff`` does not make a "temporary" child
       restart, so the log warns of that combination.
 
+    If a permanent child ends normally, its supervisor logs an error, as in OTP. If you have given
+    the child a ``backoff``, such ends are expected, and get only a warning. ``Command``, ``every=``
+    and ``election=`` can imply ``backoff=True``, which does not count. For such a child, pass
+    another value, such as ``backoff=0.1``, or set the option on your own class.
+
     **During a shutdown,** the child has ``shutdown`` seconds before the supervisor kills it.
     Whether its code can use that time depends on what the code is doing:
 

@@ -263,7 +263,7 @@ WARNINGS: dict[str, Kind] = {
     ),
     "key_of_two_types": Kind(
         loggers=("otpy.horde",),
-        quote="two servers",
+        quote="These are two servers, each with a state of its own",
         cause=(
             'The keys `7` and `"7"`, or a UUID and its string, run on one node as two servers of '
             "one class, each with its own state. otpy notices this only if both run on the same "
@@ -621,7 +621,7 @@ WARNINGS: dict[str, Kind] = {
     ),
     "uncommitted_block": Kind(
         loggers=("otpy.election",),
-        quote="savepoint",
+        quote="block was only a savepoint",
         cause=(
             "`election.fence(connection)` was called before psycopg's `with "
             "connection.transaction():`, so that block was only a savepoint. The callback has "

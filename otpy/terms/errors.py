@@ -131,6 +131,11 @@ class StartError(OtpyError):
     ``Stop``, a ``Crash`` for an exception, or "timeout", among others. It corresponds to the reason
     in OTP's ``{error, Reason}``.
 
+    If ``init`` has raised an exception in the caller's node and OS process, that exception is the
+    ``__cause__``. This also holds for the child of a supervisor, unless printing the exception
+    would show a secret. The cause is then a substitute of the nearest built-in class, without the
+    secret.
+
     ``horde.call`` raises this error too, if it cannot start the server of the key. The request was
     then not handled, so it is safe to send it again.
     """
