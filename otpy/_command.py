@@ -93,8 +93,10 @@ class Command(
     on waiting for its program, which thus gets no signal until it is killed.
 
     On Linux, otpy also finds the programs that have begun a session of their own, and logs an error
-    with the pid of each that it could not kill. A program that dies of SIGSEGV, SIGBUS, SIGILL,
-    SIGFPE or SIGABRT during its stop gets a warning, and an exit code other than 0 a line at INFO.
+    with the pid of each that it could not kill. In a stop, such programs get the signal once the
+    main program has exited, and a successor waits for them too. A program that dies of SIGSEGV,
+    SIGBUS, SIGILL, SIGFPE or SIGABRT during its stop gets a warning, and an exit code other than 0
+    a line at INFO.
 
     On macOS, otpy finds a program's descendants only by their process group. So a helper that
     leaves the group, as a daemon does, gets no stop signal and is not killed, and the log does not

@@ -134,6 +134,9 @@ The row has only the node's public key, while the secret key stays in memory. So
 that runs on a copy of the database cannot join production. A cluster's name, on the other hand, is
 no security boundary, because any application with access to the table can use any name.
 
+If you give the nodes a cookie, they accept only rows that are signed with it. They do not use the
+file ``~/.otpy/cookie`` for this, so set ``OTPY_COOKIE`` or ``OTPY_COOKIE_FILE``.
+
 A new node normally connects to the listed nodes in a fraction of a second. If one does not answer,
 for example because its host has just lost power, the start goes on after at most 15 seconds (the
 option ``sync_nodes_timeout``). A development server that has production's URL but cannot connect

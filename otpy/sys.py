@@ -66,6 +66,8 @@ When systemd's watchdog aborts a program, one line names the place where it hang
 threads are in your code, the line lists each place, the likeliest first. The line comes from the
 command's second OS process, which the function ``otpy.run`` lacks. So if a script hangs or dies of
 a signal, look for the stacks of its threads instead, which have the priority "info".
+
+An ordinary callback that hangs does not set the watchdog off, so give its server a ``stall_limit``.
 """
 
 from collections.abc import Callable

@@ -54,7 +54,8 @@ def start() -> None:
     Spans are named after the server and the request, as in ``shop.Orders/Buy``. If the server runs
     on another node and is not called by its class, the caller's span is just ``Buy``.
     ``error.type`` is ``CallTimeout``, ``noproc`` or the class of an exception. Nodes that have not
-    called this function answer without spans.
+    called this function answer without spans. On the server's span, the attribute
+    ``otpy.queue_seconds`` says how long the request waited in the mailbox.
 
     ``horde.start_task`` and ``horde.tell`` continue the trace, and so do their ``then`` and
     ``on_error`` methods, even after a restart. They do not carry OpenTelemetry's baggage along. A

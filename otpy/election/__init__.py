@@ -117,7 +117,8 @@ the store's. See ``otpy.Lease.valid`` for a pause that stops it.
 
 ## Choosing a ttl
 
-With ``ttl=1``, which is the minimum, another node takes over in about a second, whether the leader
+In an SQL database, the shortest ``ttl`` is one second, while some other stores, such as Consul,
+have a higher minimum. With ``ttl=1``, another node takes over in about a second, whether the leader
 was killed, frozen or cut off. In return, a healthy leader loses its term whenever a call holds the
 GIL, or the database stops answering, for most of a second. A short lease also leaves less time for
 the old leader's last commit to finish, so use it only with ``election.fence`` or a fencing token.
@@ -125,6 +126,12 @@ the old leader's last commit to finish, so use it only with ``election.fence`` o
 If your leader should instead keep its term through a restart of the database, choose a ``ttl`` well
 above the time of that restart. Django's ``DatabaseElection`` takes ``ttl=`` too, and ``otpy lead``
 takes ``--ttl``.
+
+A job can also starve the renewals of its own lease. It then loses its term in every tick, and the
+fence raises ``LeaseLost`` instead of committing. If one call holds the GIL for seconds, as some C
+extensions do, choose a ``ttl`` well above the time of that call. If the job takes all connections
+of a pooler, give the election the database's own URL in place of the pooler's. Passing that URL as
+``direct=`` is not enough, because renewals do not use it.
 
 ## Checking the token yourself
 

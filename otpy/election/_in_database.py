@@ -55,20 +55,21 @@ def in_database(
 
     While the file is locked, leaders record their renewals in small files beside the database. For
     ``shop.db``, the names of these files begin with ``shop.db-otpy-``. A leader that freezes inside
-    a transaction or a renewal holds the file's lock, and so blocks its successor until you kill the
-    frozen process. The successor names that process in its log. Nodes that wait for the lock report
-    the problem ``election_store``.
+    a transaction or a renewal holds the file's lock, and so blocks its successor until you resume
+    or kill the frozen process. The successor names that process in its log. Nodes that wait for the
+    lock report the problem ``election_store``.
 
     A leader writes to the file about once a second. If one of your transactions first reads and
     then writes, SQLite may refuse it with "database is locked", as it does beside any other writer.
     Begin such a transaction with ``BEGIN IMMEDIATE``, so that it waits instead.
 
     A term in SQLite ends at a time of the host's clock. If that clock is set back and the leader is
-    gone, nobody leads until the clock is corrected or has caught up. The candidates then report the
-    problem ``election_store``. They do so after one ``ttl`` if the term began before the host
-    booted, or if its start or the file's last change now lies in the future. Otherwise they wait
-    for half of the term's remaining time, because a live leader with a long ``ttl`` may not renew
-    any sooner.
+    gone, nobody leads until the clock is corrected or has caught up. otpy never takes such a term
+    early, because it could belong to a leader with a longer ``ttl`` that still relies on it. The
+    candidates report the problem ``election_store``. They do so after one ``ttl`` if the term began
+    before the host booted, or if its start or the file's last change now lies in the future.
+    Otherwise they wait for half of the term's remaining time, because a live leader with a long
+    ``ttl`` may not renew any sooner.
 
     ``direct`` and ``schema`` are the options of ``Postgres``, and you can leave them in place when
     you develop with SQLite. SQLite and MySQL ignore ``direct``. In SQLite, ``schema`` only keeps

@@ -61,10 +61,11 @@ class Lifespan:
     for the cookie, or if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a
     node cannot listen.
 
-    **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. The worker serves
-    no requests in that time, which matters if gunicorn recycles it because of ``--max-requests``.
-    After ``kill -HUP``, an old worker waits up to half of ``shutdown`` for a new worker to take
-    over the servers in its hordes.
+    **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. Keep that below
+    gunicorn's graceful timeout, or gunicorn kills the worker before your children have finished.
+    The worker serves no requests during the stop, which matters if gunicorn recycles it because of
+    ``--max-requests``. After ``kill -HUP``, an old worker waits up to half of ``shutdown`` for a
+    new worker to take over the servers in its hordes.
 
     **gevent and eventlet.** otpy's processes cannot start in these workers, so run your children
     with ``otpy run``. Your views can still use the functions of ``cron``, such as ``cron.add``,
