@@ -49,8 +49,8 @@ def _without_secrets(error: BaseException) -> BaseException:
     """
     if is_printable(error):
         with suppress(Exception):  # the source of a frame may come from a user's loader
-            printed = "".join(format_exception(error))
-            if redacted(printed) == printed:
+            texts = (str(error), "".join(format_exception(error)))
+            if all(redacted(text) == text for text in texts):
                 return error
     substitute = BaseException(text_of(error))
     for kind in type(error).__mro__:

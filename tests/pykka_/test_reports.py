@@ -12,13 +12,14 @@ class Player(pykka.ThreadingActor):
         raise KeyError(message)
 
 
-def test_a_crash_names_the_actors_class_and_method(node, start_supervised, caplog):
+def test_a_crash_names_the_actors_class(node, start_supervised, caplog):
     events = []
     node.events.attach("test", "process_crashed", lambda event, data: events.append(data))
     start_supervised(pykka_child(Player, name="player"))
     process.actor_ref("player").tell("next")
     assert eventually(lambda: events)[0]["class"] == f"{__name__}.Player"
-    eventually(lambda: "Player.on_receive raised KeyError" in caplog.text)
+    eventually(lambda: f"{__name__}.Player has stopped abnormally" in caplog.text)
+    assert "ActorServer" not in caplog.text
 
 
 def test_other_reports_name_the_class_but_process_info_stays(node, start_supervised):
