@@ -15,7 +15,7 @@ from otpy.asgi import worker_node
 from otpy.asgi._worker_node import joined_options, start_joined
 from otpy.cluster.options import NodeOptions
 from otpy.distribution.directory import directory_of
-from otpy.runtime.django_tests import has_test_environment
+from otpy.runtime._django_tests import has_test_environment
 from otpy.runtime.node import Node
 from otpy.supervisor import Supervisor
 from otpy.terms.texts import shown

@@ -15,7 +15,7 @@ from otpy._system.processes import rights
 from otpy.behaviours.isolation import pinned
 from otpy.peer._conversation import Conversation, Result
 from otpy.peer._wire import Packed, pack
-from otpy.runtime.django_tests import has_test_environment, overridden_names, present_settings
+from otpy.runtime._django_tests import has_test_environment, overridden_names, present_settings
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
 
