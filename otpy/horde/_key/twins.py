@@ -22,13 +22,20 @@ def check_twin(horde: LocalHorde, child: KeyedChild) -> None:
     if len(types) == 1:
         return  # the usual case, which must not slow down the start of a server
     twin = _twin_of(key)
-    if twin is not None and identity((cls, twin)) in horde.local_keys:
+    if twin is not None and _is_running(horde, (cls, twin)):
         text = (
             f"{class_name(cls)} has the keys {shown(key)} and {shown(twin)} in the horde "
             f"{horde.name}. These are two servers, each with a state of its own. If you mean the "
             "same server, convert the id where it comes from a URL or from JSON"
         )
         warn_once(horde.node, "key_of_two_types", text, LOG, subject=class_name(cls))
+
+
+def _is_running(horde: LocalHorde, child: KeyedChild) -> bool:
+    # The horde server keeps the record of a deleted server until it has heard of its end.
+    local = horde.local_keys.get(identity(child))
+    proc = None if local is None or local.pid is None else horde.node.procs.get(local.pid)
+    return proc is not None and proc.alive
 
 
 def _twin_of(key: object) -> str | int | UUID | None:
