@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 
 import pytest
 
@@ -118,7 +119,9 @@ def test_a_follower_ignores_the_signals_from_its_start_to_its_end(start, hosts):
 
     eventually(lambda: has_ended() or "follows in" in copy.text, timeout=60)
     copy.process.terminate()
-    while not has_ended():
+    deadline = time.monotonic() + 60
+    while not has_ended():  # without a pause, so that signals arrive in every phase of the exit
+        assert time.monotonic() < deadline, copy.text
         os.sched_yield()
     assert "SIGTERM: stopping" in copy.ends(code=0)
 

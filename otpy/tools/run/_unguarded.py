@@ -46,14 +46,13 @@ class Unguarded(Pipe):
         self._deadline = 0.0  # 0 until the stop begins
         self._code: int | None = None
         # Python's C code writes signals here, also while the main thread cannot run a handler.
-        self._signals, channel = socket.socketpair()
-        super().__init__(channel, 1, self._notifier, command)
+        self._signals, wakeup = socket.socketpair()
+        super().__init__(wakeup, wakeup, 1, self._notifier, command)  # it sends no reports
         self._signals.settimeout(POLL_INTERVAL)
-        self._channel.setblocking(False)
         threading.Thread(target=self._guard, name="otpy-guardian", daemon=True).start()
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:
-        signal.set_wakeup_fd(self._channel.fileno(), warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
         for number in STOPS:
             signal.signal(number, handler)
 

@@ -12,6 +12,7 @@ user code, so it always can:
 Ctrl-C and systemd send a signal to the guardian and to each program, ``kill`` to one of them only.
 So each program reports its signals, through a socket to which Python's C code writes even while the
 interpreter is locked. The process with the most signals says how often a stop was asked for.
+That socket holds only a few hundred signals, so the program's other reports have one of their own.
 SIGHUP stops a program that neither ignores nor handles it. It never counts as a second signal,
 because a closing terminal sends several.
 
@@ -24,6 +25,7 @@ import signal
 import socket
 import sys
 from contextlib import suppress
+from types import FrameType
 from typing import Any
 
 from otpy._system import clocks
@@ -58,6 +60,7 @@ RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
 MAX_RESTARTS = 3  # restarts of a node that does not recover
 MAX_REPORT_BYTES = 1 << 16  # bytes of one report
+MAX_READS = 1000  # reads of one socket in a row, so that a flood cannot hold up the guardian
 
 
 class Member:
@@ -71,9 +74,12 @@ class Member:
         self.status = ""  # for systemd
         self.pid = 0  # 0 if it does not run
 
-    def begin(self, pid: int, channel: socket.socket, stacks: int) -> None:
-        """Note a new process, with the socket for its reports and the pipe for its stacks."""
-        self.pid, self.channel, self.stacks = pid, channel, StackReader(pid, stacks)
+    def begin(self, pid: int, channel: socket.socket, signals: socket.socket, stacks: int) -> None:
+        """Note a new process, with sockets for its reports and signals, and a pipe for stacks."""
+        self.pid, self.channel, self.signals = pid, channel, signals
+        channel.setblocking(False)
+        signals.setblocking(False)
+        self.stacks = StackReader(pid, stacks)
         self.hang = Hang(pid, self.stacks)
         self.due = None
         self.heard = StopRequests()  # signals that reached it, by its own account
@@ -90,6 +96,20 @@ class Member:
         """Kill it. ``verdict`` counts as its exit code."""
         self.verdict, self.deadline = verdict, float("inf")
         os.kill(self.pid, signal.SIGKILL)
+
+    def close(self) -> None:
+        """Close the connections to its process."""
+        for connection in (self.channel, self.signals, self.stacks):
+            connection.close()
+
+
+def _receive(sock: socket.socket) -> list[bytes]:
+    """Return what has arrived on a socket, without waiting."""
+    pieces: list[bytes] = []
+    with suppress(OSError):
+        while len(pieces) < MAX_READS and (piece := sock.recv(MAX_REPORT_BYTES)):
+            pieces.append(piece)
+    return pieces
 
 
 def name_of(number: int) -> str:
@@ -122,6 +142,7 @@ class Guardian:
         self.stopping = False
         self.has_hung_up = False  # whether a SIGHUP has asked for a stop
         self.inbox, self.outbox = socket.socketpair()
+        self.noted: set[int] = set()  # the signals since the last read of ``inbox``
         self.handlers: dict[int, Any] = {number: signal.getsignal(number) for number in FORWARDED}
         self._listen()
 
@@ -135,9 +156,12 @@ class Guardian:
             # it runs with &, but whoever sends these to a service wants it to end.
             ignored = handler == signal.SIG_IGN and number not in (*STOPS, signal.SIGQUIT)
             if not ignored and (os.getpid() == 1 or number not in JOB_CONTROL):
-                signal.signal(number, ignore)
+                signal.signal(number, self._note)
         for number in self.relayed:
-            signal.signal(number, ignore)
+            signal.signal(number, self._note)
+
+    def _note(self, number: int, _frame: FrameType | None) -> None:
+        self.noted.add(number)
 
     def _say(self, text: str, level: int = ERROR) -> None:
         print_to_stderr(f"{self.command}: {text}", level)
@@ -175,6 +199,7 @@ class Guardian:
     def _start(self, member: Member) -> Pipe | None:
         """Start a program; return None here, and in the new process its connection."""
         outer, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+        signals, wakeup = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         read, write = os.pipe()
         me = os.getpid()
         # A signal must not reach the new process while that still reports as the guardian.
@@ -182,19 +207,18 @@ class Guardian:
         pid = os.fork()
         if pid:
             inner.close()
+            wakeup.close()
             os.close(write)
-            outer.setblocking(False)
-            member.begin(pid, outer, read)
+            member.begin(pid, outer, signals, read)
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
             return None
         for other in self.members:
             if other.pid:
-                other.channel.close()
-                other.stacks.close()
-        for end in (outer, self.inbox, self.outbox):
+                other.close()
+        for end in (outer, signals, self.inbox, self.outbox):
             end.close()
         os.close(read)
-        pipe = Pipe(inner, member.number, self.notifier, self.command)
+        pipe = Pipe(inner, wakeup, member.number, self.notifier, self.command)
         pipe.begin(me, write, {**self.handlers, signal.SIGCHLD: signal.SIG_DFL})
         signal.pthread_sigmask(signal.SIG_SETMASK, {*mask, *self.relayed})
         return pipe
@@ -204,21 +228,17 @@ class Guardian:
         dues = [member.due for member in self.members if member.due is not None]
         due = min([*dues, *(member.deadline for member in running), self.countdown.due])
         left = None if due == float("inf") else max(0.0, due - clocks.monotonic())
-        channels = [member.channel.fileno() for member in running]
+        channels = [one.fileno() for member in running for one in (member.channel, member.signals)]
         stacks = [member.stacks.fileno() for member in running if member.stacks.is_open]
         select.select([self.inbox.fileno(), *channels, *stacks], [], [], left)
 
     # Reports and signals.
 
     def _read_reports(self, member: Member) -> None:
-        """Read the reports of a program. A single byte is the number of a signal."""
-        while True:
-            try:
-                report = member.channel.recv(MAX_REPORT_BYTES)
-            except OSError:
-                return
-            if not report:
-                return
+        """Read the reports of a program, and the signals that it has got."""
+        # The signals come first, so that every report that was sent before them has arrived.
+        numbers = b"".join(_receive(member.signals))
+        for report in _receive(member.channel):
             what, _, value = report.decode().partition(" ")
             match what:
                 case "handles":  # signals; it stops within so many seconds
@@ -242,15 +262,14 @@ class Guardian:
                     member.hang.cause = value
                 case "notify":
                     self._notify(member, value.splitlines())
-                case _ if report[0] in STOPS:
-                    member.heard.add(report[0], clocks.monotonic())
-                    self.last = report[0]
-                case _ if report[0] == signal.SIGHUP and member.stops_on_hangup:
-                    self.has_hung_up = True
-                case _ if report[0] == signal.SIGQUIT:
-                    self._end_all(report[0])
-                case _:
-                    pass  # another signal, which is the program's own affair
+        for number in numbers:
+            if number in STOPS:
+                member.heard.add(number, clocks.monotonic())
+                self.last = number
+            elif number == signal.SIGHUP and member.stops_on_hangup:
+                self.has_hung_up = True
+            elif number == signal.SIGQUIT:
+                self._end_all(number)
 
     def _notify(self, member: Member, states: list[str]) -> None:
         """Report to systemd. It gets "ready" or a sign of life only when all nodes have sent it."""
@@ -277,11 +296,20 @@ class Guardian:
         if outgoing:
             self.notifier.send(*outgoing)
 
+    def _new_signals(self) -> list[int]:
+        """Return the signals that have reached the guardian since the last call.
+
+        The socket keeps their order and their count, but drops a signal when it is full. The
+        handler misses none, so a flood of one signal cannot hide another.
+        """
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, FORWARDED)
+        numbers = b"".join(_receive(self.inbox))
+        noted, self.noted = self.noted, set()
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        return [*noted.difference(numbers), *numbers]
+
     def _take_signals(self) -> None:
-        try:
-            numbers = self.inbox.recv(MAX_REPORT_BYTES)
-        except BlockingIOError:
-            return
+        numbers = self._new_signals()
         if signal.SIGHUP in numbers:
             discard_failing_output(has_hung_up=True)
         for number in numbers:
@@ -356,8 +384,7 @@ class Guardian:
     def _ended(self, member: Member, code: int) -> None:
         self._read_reports(member)
         member.pid = 0
-        member.channel.close()
-        member.stacks.close()
+        member.close()
         if member.last:
             self._say(member.last)
         how = f"ended with exit code {code}"

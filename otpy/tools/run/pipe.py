@@ -53,16 +53,27 @@ class Pipe:
 
     ``service`` says whether systemd listens, and ``watchdog`` is the number of seconds between two
     signs of life, if it wants any. The program's last line begins with ``command``.
+
+    Reports go to ``channel``, and Python writes the number of each signal to ``wakeup``.
     """
 
     has_guardian = True
 
-    def __init__(self, channel: socket.socket, node: int, notifier: Notifier, command: str) -> None:
+    def __init__(
+        self,
+        channel: socket.socket,
+        wakeup: socket.socket,
+        node: int,
+        notifier: Notifier,
+        command: str,
+    ) -> None:
         self.command = command
         self.node = node
         self.service = notifier.listens
         self.watchdog = notifier.watchdog
-        self._channel = channel
+        self._channel, self._wakeup = channel, wakeup
+        channel.setblocking(False)  # a guardian that is suspended must not hold up the program
+        wakeup.setblocking(False)  # Python requires it
         if CAN_FORK:
             _fork_with_usual_handlers()
 
@@ -85,8 +96,7 @@ class Pipe:
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:
         """Call ``handler`` on each signal for the program. The guardian receives them first."""
-        self._channel.setblocking(False)  # Python requires it
-        signal.set_wakeup_fd(self._channel.fileno(), warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
         for number in REPORTED:
             signal.signal(number, handler)
 
