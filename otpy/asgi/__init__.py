@@ -46,7 +46,7 @@ from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
 from otpy.aio import _run, receive, supervisor
-from otpy.asgi._layers import is_inner_layer, is_layer, is_same_layer
+from otpy.asgi._layers import is_inner_layer, is_layer, is_same_layer, layer_before
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
 from otpy.distribution._listing import STOP_ASKED, cluster_options
@@ -465,7 +465,10 @@ class Lifespan:
 
     ``app.app = Auth(app.app)`` adds a middleware behind the outermost one. But a value that is an
     inner layer already, as in ``app.app = api``, stays on the wrapper, because requests would
-    otherwise skip the layers in between. So does the value of a read-only attribute.
+    otherwise skip the layers in between. So does the value of a read-only attribute. If you then
+    write ``app.app = Auth(app.app)``, the new middleware goes directly in front of ``api``. For
+    that, each layer must have the next one as its ``app``. Otherwise ``Auth`` replaces the layers
+    in between, and otpy logs a warning.
 
     If the web server runs no lifespan, the children do not start. The wrapper then logs an error at
     the first request, and repeats it at growing intervals.
@@ -478,6 +481,8 @@ class Lifespan:
     _was_of_app: Mapping[str, bool] = {}
     # The layers that assignments have replaced. A test may put one back, to remove its own layer.
     _replaced: tuple[object, ...] = ()
+    # The names under which the wrapper has kept an inner layer of the application.
+    _inner_names: frozenset[str] = frozenset()
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -497,23 +502,51 @@ class Lifespan:
         return getattr(super(), "__getattr__", super().__getattribute__)(name)
 
     def __setattr__(self, name: str, value: Any) -> None:
+        if name in self._inner_names:
+            self._replace_inner_layer(name, value)
+            return
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
-        if not (is_of_app and self._set_on_app(name, value)):
+        if not (is_of_app and self._set_on(self._app, name, value)):
             super().__setattr__(name, value)
 
-    def _set_on_app(self, name: str, value: Any) -> bool:
-        """Set an attribute of the application, unless that is read-only or would lose a layer."""
-        old = getattr(self._app, name, None)
+    def _set_on(self, layer: object, name: str, value: Any) -> bool:
+        """Set an attribute of a layer, unless that is read-only or would lose a further layer."""
+        old = getattr(layer, name, None)
         if is_layer(old) and is_layer(value):
+            if value is self._app:
+                return False
             is_undo = any(is_same_layer(value, one) for one in self._replaced)
-            if value is self._app or (not is_undo and is_inner_layer(value, old)):
+            if not is_undo and is_inner_layer(value, old):
+                self._inner_names |= {name}
                 return False
             self._replaced = (*self._replaced, old)
         try:
-            setattr(self._app, name, value)
+            setattr(layer, name, value)
         except AttributeError:
             return False
         return True
+
+    def _replace_inner_layer(self, name: str, value: Any) -> None:
+        """Put a value in place of the inner layer that the wrapper has kept under this name."""
+        inner = vars(self)[name]
+        before = layer_before(inner, self._app, name)
+        # A value that includes the layer before would form a cycle there.
+        if before is not None and value is not before and not is_inner_layer(before, value):
+            self._set_on(before, name, value)
+            super().__setattr__(name, value)
+            return
+        old = getattr(self._app, name, None)
+        delattr(self, name)
+        setattr(self, name, value)
+        is_replaced = getattr(self._app, name, None) is not old
+        if is_replaced and not is_inner_layer(old, value):
+            LOG.warning(
+                "After the assignment to Lifespan.%s, requests skip the layers between %s and %s. "
+                "Add your middleware before you assign the inner layer",
+                name,
+                shown(self._app),
+                shown(inner),
+            )
 
     def __delattr__(self, name: str) -> None:
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
@@ -521,7 +554,8 @@ class Lifespan:
             delattr(self._app, name)
         else:
             super().__delattr__(name)
-        self._was_of_app = {**self._was_of_app, name: is_of_app}
+        self._was_of_app = {**self._was_of_app, name: is_of_app or name in self._inner_names}
+        self._inner_names -= {name}
 
     def _is_of_app(self, name: str) -> bool:
         """Return whether a name is a public attribute of the application and not the wrapper's."""

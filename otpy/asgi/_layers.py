@@ -2,7 +2,9 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from types import FunctionType, MethodType
+from functools import partial
+from inspect import iscoroutinefunction
+from types import FunctionType, MemberDescriptorType, MethodType
 from typing import Any
 
 MAX_LAYERS = 200  # callables that a search visits
@@ -20,6 +22,17 @@ def is_inner_layer(value: object, outer: object) -> bool:
     return False
 
 
+def layer_before(value: object, outer: object, name: str) -> object | None:
+    """Follow the attribute ``name`` from layer to layer, and return the one that has ``value``."""
+    layer = outer
+    for _ in range(MAX_LAYERS):
+        inner = getattr(layer, name, None)
+        if inner is value:
+            return layer
+        layer = inner
+    return None
+
+
 def is_layer(value: object) -> bool:
     """Return whether a value could be an application or a middleware."""
     return callable(value) and not isinstance(value, type)
@@ -31,9 +44,22 @@ def is_same_layer(one: object, other: object) -> bool:
 
 
 def _parts(layer: object) -> Iterator[Any]:
-    """Yield the attributes of an object, and the variables that a function has captured."""
+    """Yield the attributes of an object, and the values that a function has captured."""
     yield from list(getattr(layer, "__dict__", {}).values())
-    if isinstance(layer, FunctionType):
+    yield from _slots(layer)
+    if isinstance(layer, partial):
+        yield from (layer.func, *layer.args, *layer.keywords.values())
+    elif isinstance(layer, MethodType) and iscoroutinefunction(layer):
+        yield from _parts(layer.__self__)  # a plain method, such as ``openapi``, is no layer
+    elif isinstance(layer, FunctionType):
         for cell in layer.__closure__ or ():
             with suppress(ValueError):  # the variable has no value yet
                 yield cell.cell_contents
+
+
+def _slots(layer: object) -> Iterator[Any]:
+    for cls in type(layer).__mro__:
+        for slot in vars(cls).values() if "__slots__" in vars(cls) else ():
+            if isinstance(slot, MemberDescriptorType):
+                with suppress(AttributeError):  # the slot has no value yet
+                    yield slot.__get__(layer)

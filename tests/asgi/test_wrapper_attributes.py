@@ -225,7 +225,31 @@ def function_middleware(app):
     return middleware
 
 
-@pytest.mark.parametrize("layer", [Middleware, function_middleware])
+class SlottedMiddleware:
+    __slots__ = ("app", "unset")
+
+    def __init__(self, app):
+        self.app = app
+
+    async def __call__(self, scope, receive, send):
+        await self.app(scope, receive, send)
+
+
+async def forward(app, scope, receive, send):
+    await app(scope, receive, send)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "layer",
+    [
+        Middleware,
+        function_middleware,
+        SlottedMiddleware,
+        pytest.param(lambda app: partial(forward, app), id="partial"),
+        pytest.param(lambda app: Middleware(app).__call__, id="method"),
+    ],
+)
 def test_an_inner_layer_stays_on_the_wrapper(app, layer):
     auth = layer(Middleware(app))
     outer = Middleware(auth)
@@ -234,6 +258,53 @@ def test_an_inner_layer_stays_on_the_wrapper(app, layer):
         wrapper.app = value
         assert wrapper.app is value
         assert outer.app is auth
+
+
+def layers_of(layer):
+    return [layer, *layers_of(layer.app)] if hasattr(layer, "app") else [layer]
+
+
+def test_a_middleware_around_an_inner_layer_loses_no_other(app, monkeypatch, caplog):
+    outer = Middleware(hosts := Middleware(app))
+    wrapper = asgi.Lifespan(outer, [])
+    wrapper.app = app
+    wrapper.app = auth = Middleware(wrapper.app)
+    assert layers_of(outer) == [outer, hosts, auth, app]
+    with monkeypatch.context() as patch:
+        patch.setattr(wrapper, "app", spy := Middleware(wrapper.app))
+        assert layers_of(outer) == [outer, hosts, spy, auth, app]
+    assert layers_of(outer) == [outer, hosts, auth, app]
+    with mock.patch.object(wrapper, "app", spy):
+        assert layers_of(outer) == [outer, hosts, spy, auth, app]
+    assert layers_of(outer) == [outer, hosts, auth, app]
+    assert wrapper.app is auth
+    assert not caplog.records
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("depth", [1, 2])
+@pytest.mark.parametrize("tool", ["monkeypatch", "mock"])
+def test_a_patch_with_an_inner_layer_leaves_no_trace(app, monkeypatch, caplog, tool, depth):
+    outer = Middleware(Middleware(app if depth == 1 else Middleware(app)))
+    layers, wrapper = layers_of(outer), asgi.Lifespan(outer, [])
+    if tool == "mock":
+        with mock.patch.object(wrapper, "app", app):
+            assert wrapper.app is app
+    else:
+        with monkeypatch.context() as patch:
+            patch.setattr(wrapper, "app", app)
+    wrapper.app = auth = Middleware(wrapper.app)
+    assert layers_of(outer) == [outer, auth, *layers[1:]]
+    assert not caplog.records
+
+
+def test_a_middleware_that_cannot_be_put_in_between_is_served_with_a_warning(app, caplog):
+    outer = Middleware(function_middleware(app))
+    wrapper = asgi.Lifespan(outer, [])
+    wrapper.app = app
+    wrapper.app = auth = Middleware(wrapper.app)
+    assert layers_of(outer) == [outer, auth, app]
+    assert "requests skip the layers between" in caplog.text
 
 
 def test_a_middleware_can_be_added_and_taken_out_again(app, monkeypatch):
