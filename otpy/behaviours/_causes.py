@@ -4,17 +4,21 @@ An exit reason never holds the exception, because supervisors and monitors keep 
 traceback would keep the server's state alive. So it goes to the waiting callers beside the reason.
 """
 
-from contextlib import suppress
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from traceback import format_exception
 from typing import Any
 
+from otpy import process
 from otpy.runtime._current import current
-from otpy.runtime.process_state import Call, From, Process
+from otpy.runtime.process_state import Call, Process
+from otpy.terms.errors import StartError
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import is_printable, text_of, traceback_of
 from otpy.terms.values import is_tuple
 
 MAX_DEPTH = 100  # tuples around a child's reason; each supervisor adds two or three
+CAUSES = "$causes"  # the dictionary key of a process that is ``collecting_causes``
 
 
 def pass_on_cause(proc: Process, reason: Any, error: BaseException) -> None:
@@ -22,8 +26,27 @@ def pass_on_cause(proc: Process, reason: Any, error: BaseException) -> None:
     with proc.owned:
         waiting, callers = list(proc.mailbox), [proc.handling, *(proc.deferred or {}).values()]
     for from_ in callers + [item.from_ for item in waiting if isinstance(item, Call)]:
-        if (caller := _waiting_caller(proc, from_)) is not None:
+        if from_ is None or (caller := proc.node.procs.get(from_.pid)) is None:
+            continue
+        if (causes := (caller.dictionary or {}).get(CAUSES)) is not None:
+            causes.append((reason, error))
+        elif caller.call_tag == from_.tag:
             caller.cause = (reason, error)
+
+
+@contextmanager
+def collecting_causes(me: Process) -> Generator[None]:
+    """Pass on the cause of a ``StartError`` from one of several starts that run at once."""
+    causes: list[tuple[Any, BaseException]] = []
+    process.put(CAUSES, causes)
+    try:
+        yield
+    except StartError as failed:
+        found = (error for reason, error in causes if reason is failed.reason)
+        pass_on_failed_start(me, failed.reason, next(found, None))
+        raise
+    finally:
+        process.delete(CAUSES)
 
 
 def pass_on_failed_start(supervisor: Process, reason: Any, error: BaseException | None) -> None:
@@ -31,15 +54,11 @@ def pass_on_failed_start(supervisor: Process, reason: Any, error: BaseException 
 
     Programs print a failed start of their tree, so this cause must show no secret.
     """
-    if error is not None and (caller := _waiting_caller(supervisor, supervisor.handling)):
+    if error is None or (from_ := supervisor.handling) is None:
+        return
+    caller = supervisor.node.procs.get(from_.pid)
+    if caller is not None and caller.call_tag == from_.tag:
         caller.cause = (reason, _without_secrets(error))
-
-
-def _waiting_caller(proc: Process, from_: From | None) -> Process | None:
-    if from_ is None:
-        return None
-    caller = proc.node.procs.get(from_.pid)
-    return caller if caller is not None and caller.call_tag == from_.tag else None
 
 
 def _without_secrets(error: BaseException) -> BaseException:

@@ -18,6 +18,7 @@ import msgspec
 
 from otpy import gen_server, process
 from otpy.behaviours import isolation
+from otpy.behaviours._causes import collecting_causes
 from otpy.behaviours._internal_server import InternalServer, as_request, refuse
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._methods import Methods
@@ -137,13 +138,8 @@ class Pool(InternalServer[Dispatcher], green=False):
         if module._otpy_isolation is not None and not node.simulated:
             isolation.servers().seal_mailbox(self.me)
         try:
-            for worker in self.workers:
-                self._start(worker)
-            while self.asked:
-                response = process.receive(Response, where=lambda one: one.ref in self.asked)
-                if not response.ok:
-                    raise StartError(response.value)
-                self._answered(response)
+            with collecting_causes(self.me):
+                self._start_all()
         except StartError as error:
             self._stop_workers(0.0)
             return Stop(error.reason)
@@ -344,6 +340,16 @@ class Pool(InternalServer[Dispatcher], green=False):
             self.full.clear()
 
     # Workers.
+
+    def _start_all(self) -> None:
+        """Start all workers at once, and wait for them. Raises ``StartError``."""
+        for worker in self.workers:
+            self._start(worker)
+        while self.asked:
+            response = process.receive(Response, where=lambda one: one.ref in self.asked)
+            if not response.ok:
+                raise StartError(response.value)
+            self._answered(response)
 
     def _start(self, worker: Worker) -> None:
         """Begin the start of a worker. Raises ``StartError``."""

@@ -15,6 +15,7 @@ from otpy import (
     GenServer,
     StartError,
     dynamic_supervisor,
+    pool,
     process,
     pykka_child,
     supervisor,
@@ -56,6 +57,7 @@ def tree(child):
 CHILDREN = {
     "server": lambda make_error: (Server, make_error),
     "actor": lambda make_error: pykka_child(Actor, make_error),
+    "pool": lambda make_error: pool.child_spec(Server, make_error, size=3),
     "function": lambda make_error: ChildSpec("child", (fail, (make_error,))),
 }
 STARTS = {
@@ -85,6 +87,14 @@ def failed_start(node):
 def test_the_cause_is_the_childs_exception(failed_start, child, start):
     error = Refused("the printer")
     assert failed_start(lambda: error, child, start).__cause__ is error
+
+
+def test_a_pool_gives_the_cause_without_a_supervisor_too(node):
+    process.flag(trap_exit=True)
+    with pytest.raises(StartError) as caught:
+        pool.start_link(Server, lambda: Refused(URL), size=3)
+    assert type(caught.value.__cause__) is ConnectionError
+    assert PASSWORD not in "".join(traceback.format_exception(caught.value))
 
 
 def chained():
