@@ -115,8 +115,8 @@ def report(
         facts["dropped_messages"] = messages or casts
         what += dropped_text(messages) or dropped_text(casts, "cast")
     if is_paused:
-        # Otherwise the report stays an error, since it is the only sign of a command that has put
-        # itself into the background.
+        # If otpy has implied the backoff, the report stays an error, because it is the only sign of
+        # a command that has put itself into the background.
         is_expected = has_written_backoff(current().node, child.spec)
         level = logging.WARNING if is_expected else logging.ERROR
         _log(level, child, facts, f"{what}, and {then}", extra)

@@ -19,8 +19,16 @@ def has_written_backoff(node: Node, spec: ChildSpec) -> bool:
         return False
     if spec.backoff is not True:
         return True
-    cls: Any = spec.code[0] if is_tuple(spec.code) and spec.code else None
-    is_class = issubclass(type_of(cls), type) and issubclass(cls, ChildClass)
-    if is_class and cls._otpy_child_options.get("backoff") is True:
-        return bool(cls._otpy_has_users_backoff)
+    if (cls := class_with_backoff(spec)) is not None:
+        return cls._otpy_has_users_backoff
     return not isinstance(spec, ElectedSpec)
+
+
+def class_with_backoff(spec: ChildSpec) -> type[ChildClass] | None:
+    """Return the child's class if the child's ``backoff`` is the option of that class."""
+    cls: Any = spec.code[0] if is_tuple(spec.code) and spec.code else None
+    if issubclass(type_of(cls), type) and issubclass(cls, ChildClass):
+        found: type[ChildClass] = cls
+        if spec.backoff == found._otpy_child_options.get("backoff"):
+            return found
+    return None

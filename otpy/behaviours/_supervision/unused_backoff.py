@@ -1,14 +1,11 @@
 """The warning about a ``backoff`` on a child that is never restarted."""
 
-from typing import Any
-
-from otpy.behaviours._callback_module import ChildClass
+from otpy.behaviours._supervision.expected_ends import class_with_backoff
 from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.terms.values import is_tuple, type_of
 
 LOG = logger("otpy.supervisor")
 WARNING = (
@@ -25,10 +22,8 @@ def check_backoff(node: Node, spec: ChildSpec) -> None:
 
 def _is_explicit(spec: ChildSpec) -> bool:
     """Return False if ``every=`` has implied the backoff, or a later ``restart=`` overrules it."""
-    cls: Any = spec.code[0] if is_tuple(spec.code) and spec.code else None
-    if issubclass(type_of(cls), type) and issubclass(cls, ChildClass):
-        options = cls._otpy_child_options
-        if spec.backoff == options.get("backoff"):
-            restart = options.get("restart", cls._otpy_default_restart)
-            return bool(cls._otpy_states_backoff and restart == "temporary")
-    return True
+    cls = class_with_backoff(spec)
+    if cls is None:
+        return True
+    restart = cls._otpy_child_options.get("restart", cls._otpy_default_restart)
+    return cls._otpy_states_backoff and restart == "temporary"
