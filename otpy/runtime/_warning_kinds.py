@@ -627,7 +627,11 @@ WARNINGS: dict[str, Kind] = {
             "connection.transaction():`, so that block was only a savepoint. The callback has "
             "returned with its writes uncommitted."
         ),
-        remedy="Call the fence inside the block.",
+        remedy=(
+            "Call the fence inside the block. Do so even if the block only reads, or if you send "
+            "`COMMIT` as SQL and then close the connection, because otpy cannot tell these cases "
+            "from a lost write."
+        ),
     ),
     "unfenced_leader": Kind(
         loggers=("otpy.election",),
