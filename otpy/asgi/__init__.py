@@ -46,7 +46,7 @@ from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
 from otpy.aio import _run, receive, supervisor
-from otpy.asgi._layers import is_inner_layer, is_layer, is_same_layer, layer_before
+from otpy.asgi._layers import InnerLayer, is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
 from otpy.distribution._listing import STOP_ASKED, cluster_options
@@ -481,8 +481,8 @@ class Lifespan:
     _was_of_app: Mapping[str, bool] = {}
     # The layers that assignments have replaced. A test may put one back, to remove its own layer.
     _replaced: tuple[object, ...] = ()
-    # The names under which the wrapper has kept an inner layer of the application.
-    _inner_names: frozenset[str] = frozenset()
+    # The inner layers that assignments have left on the wrapper, by name.
+    _kept: Mapping[str, InnerLayer] = {}
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -502,37 +502,34 @@ class Lifespan:
         return getattr(super(), "__getattr__", super().__getattribute__)(name)
 
     def __setattr__(self, name: str, value: Any) -> None:
-        if name in self._inner_names:
+        if name in self._kept:
             self._replace_inner_layer(name, value)
             return
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
-        if not (is_of_app and self._set_on(self._app, name, value)):
+        if not (is_of_app and self._set_on_app(name, value)):
             super().__setattr__(name, value)
 
-    def _set_on(self, layer: object, name: str, value: Any) -> bool:
-        """Set an attribute of a layer, unless that is read-only or would lose a further layer."""
-        old = getattr(layer, name, None)
+    def _set_on_app(self, name: str, value: Any) -> bool:
+        """Set an attribute of the application, unless that is read-only or would lose a layer."""
+        old = getattr(self._app, name, None)
         if is_layer(old) and is_layer(value):
             if value is self._app:
                 return False
             is_undo = any(is_same_layer(value, one) for one in self._replaced)
             if not is_undo and is_inner_layer(value, old):
-                self._inner_names |= {name}
+                self._kept = {**self._kept, name: InnerLayer(self._app, name, value)}
                 return False
             self._replaced = (*self._replaced, old)
         try:
-            setattr(layer, name, value)
+            setattr(self._app, name, value)
         except AttributeError:
             return False
         return True
 
     def _replace_inner_layer(self, name: str, value: Any) -> None:
         """Put a value in place of the inner layer that the wrapper has kept under this name."""
-        inner = vars(self)[name]
-        before = layer_before(inner, self._app, name)
-        # A value that includes the layer before would form a cycle there.
-        if before is not None and value is not before and not is_inner_layer(before, value):
-            self._set_on(before, name, value)
+        kept = self._kept[name]
+        if kept.replace(value):
             super().__setattr__(name, value)
             return
         old = getattr(self._app, name, None)
@@ -545,7 +542,7 @@ class Lifespan:
                 "Add your middleware before you assign the inner layer",
                 name,
                 shown(self._app),
-                shown(inner),
+                shown(kept.layer),
             )
 
     def __delattr__(self, name: str) -> None:
@@ -554,8 +551,10 @@ class Lifespan:
             delattr(self._app, name)
         else:
             super().__delattr__(name)
-        self._was_of_app = {**self._was_of_app, name: is_of_app or name in self._inner_names}
-        self._inner_names -= {name}
+        self._was_of_app = {**self._was_of_app, name: is_of_app or name in self._kept}
+        if (kept := self._kept.get(name)) is not None:
+            kept.replace(kept.layer)  # a patch that ends must leave no layer behind
+            self._kept = {other: one for other, one in self._kept.items() if other != name}
 
     def _is_of_app(self, name: str) -> bool:
         """Return whether a name is a public attribute of the application and not the wrapper's."""
@@ -612,6 +611,7 @@ class _Attributes(dict[str, Any]):
 
     pytest's ``monkeypatch.setattr`` reads an attribute, and then takes the value to restore from
     ``__dict__.get``. Without that value, it would delete the application's attribute after a test.
+    ``mock.patch`` looks the name up with ``[]``, and has the same need.
     """
 
     def __init__(self, wrapper: Lifespan) -> None:
@@ -622,6 +622,11 @@ class _Attributes(dict[str, Any]):
         if self._wrapper._is_of_app(name):
             return getattr(self._wrapper, name, default)
         return super().get(name, default)
+
+    def __missing__(self, name: str) -> Any:
+        if self._wrapper._is_of_app(name):
+            return getattr(self._wrapper._app, "__dict__", {})[name]
+        raise KeyError(name)
 
 
 def _is_called_by_subclass(kind: type[Lifespan]) -> bool:

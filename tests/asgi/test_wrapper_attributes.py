@@ -1,6 +1,7 @@
 """``asgi.Lifespan`` shows the public attributes of its application, and keeps its own apart."""
 
 import copy
+import dataclasses
 import inspect
 from functools import partial
 from unittest import mock
@@ -298,8 +299,52 @@ def test_a_patch_with_an_inner_layer_leaves_no_trace(app, monkeypatch, caplog, t
     assert not caplog.records
 
 
-def test_a_middleware_that_cannot_be_put_in_between_is_served_with_a_warning(app, caplog):
-    outer = Middleware(function_middleware(app))
+def test_a_middleware_that_was_added_during_a_patch_ends_with_it(app):
+    outer = Middleware(hosts := Middleware(app))
+    wrapper = asgi.Lifespan(outer, [])
+    with mock.patch.object(wrapper, "app", app):
+        wrapper.app = Middleware(wrapper.app)
+    assert layers_of(outer) == [outer, hosts, app]
+
+
+def test_a_router_over_the_layers_in_between_forms_no_cycle(app):
+    outer = Middleware(hosts := Middleware(app))
+    wrapper = asgi.Lifespan(outer, [])
+    wrapper.app = app
+    router = App()
+    router.routes = {"/": hosts}
+    wrapper.app = router
+    assert (outer.app, hosts.app) == (router, app)
+
+
+def test_a_middleware_around_a_method_is_served_and_outlasts_a_patch():
+    class LikeQuart(App):
+        auth = None
+
+        async def asgi_app(self, scope, receive, send):
+            pass
+
+    app = LikeQuart()
+    wrapper = asgi.Lifespan(app, [])
+    wrapper.auth = wrapper.asgi_app = auth = Middleware(wrapper.asgi_app)
+    assert app.asgi_app is auth
+    with mock.patch.object(wrapper, "asgi_app", Middleware(wrapper.asgi_app)):
+        assert app.asgi_app.app is auth
+    assert app.asgi_app is auth
+
+
+@dataclasses.dataclass(frozen=True)
+class FrozenMiddleware:
+    app: object
+
+    async def __call__(self, scope, receive, send):
+        await self.app(scope, receive, send)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("layer", [function_middleware, FrozenMiddleware])
+def test_a_middleware_that_cannot_be_put_in_between_is_served_with_a_warning(app, caplog, layer):
+    outer = Middleware(layer(app))
     wrapper = asgi.Lifespan(outer, [])
     wrapper.app = app
     wrapper.app = auth = Middleware(wrapper.app)
