@@ -482,7 +482,7 @@ class Lifespan:
     # The layers that assignments have replaced. A test may put one back, to remove its own layer.
     _replaced: tuple[object, ...] = ()
     # The inner layers that assignments have left on the wrapper, by name.
-    _kept: Mapping[str, InnerLayer] = {}
+    _kept_layers: Mapping[str, InnerLayer] = {}
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -502,7 +502,7 @@ class Lifespan:
         return getattr(super(), "__getattr__", super().__getattribute__)(name)
 
     def __setattr__(self, name: str, value: Any) -> None:
-        if name in self._kept:
+        if name in self._kept_layers:
             self._replace_inner_layer(name, value)
             return
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
@@ -517,7 +517,7 @@ class Lifespan:
                 return False
             is_undo = any(is_same_layer(value, one) for one in self._replaced)
             if not is_undo and is_inner_layer(value, old):
-                self._kept = {**self._kept, name: InnerLayer(self._app, name, value)}
+                self._kept_layers = {**self._kept_layers, name: InnerLayer(self._app, name, value)}
                 return False
             self._replaced = (*self._replaced, old)
         try:
@@ -528,7 +528,7 @@ class Lifespan:
 
     def _replace_inner_layer(self, name: str, value: Any) -> None:
         """Put a value in place of the inner layer that the wrapper has kept under this name."""
-        kept = self._kept[name]
+        kept = self._kept_layers[name]
         if kept.replace(value):
             super().__setattr__(name, value)
             return
@@ -551,10 +551,11 @@ class Lifespan:
             delattr(self._app, name)
         else:
             super().__delattr__(name)
-        self._was_of_app = {**self._was_of_app, name: is_of_app or name in self._kept}
-        if (kept := self._kept.get(name)) is not None:
+        others = dict(self._kept_layers)
+        if (kept := others.pop(name, None)) is not None:
             kept.replace(kept.layer)  # a patch that ends must leave no layer behind
-            self._kept = {other: one for other, one in self._kept.items() if other != name}
+            self._kept_layers = others
+        self._was_of_app = {**self._was_of_app, name: is_of_app or kept is not None}
 
     def _is_of_app(self, name: str) -> bool:
         """Return whether a name is a public attribute of the application and not the wrapper's."""
