@@ -97,6 +97,42 @@ def test_a_pool_gives_the_cause_without_a_supervisor_too(node):
     assert PASSWORD not in "".join(traceback.format_exception(caught.value))
 
 
+class ThreadWorker(GenServer):
+    def init(self, key):
+        raise KeyError(key)
+
+
+class GreenWorker(ThreadWorker, green=True):
+    pass
+
+
+class IsolatedWorker(ThreadWorker, isolated=True):
+    pass
+
+
+class AsyncWorker(GenServer):
+    async def init(self, key):
+        raise KeyError(key)
+
+
+class TrappingWorker(GenServer):
+    def init(self, key):
+        process.flag(trap_exit=True)
+        raise KeyError(key)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "worker", [ThreadWorker, GreenWorker, IsolatedWorker, AsyncWorker, TrappingWorker]
+)
+def test_each_kind_of_worker_gives_its_pool_the_cause(node, worker):
+    process.flag(trap_exit=True)
+    with pytest.raises(StartError) as caught:
+        supervisor.start_link([pool.child_spec(worker, "printer", size=2)])
+    assert isinstance(caught.value.__cause__, KeyError)  # an isolated one is rebuilt as a subclass
+    assert "printer" in str(caught.value.__cause__)
+
+
 def chained():
     error = KeyError("settings")
     error.__context__ = Refused(URL)
