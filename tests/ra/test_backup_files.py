@@ -13,7 +13,7 @@ from otpy.ra._sqlite import SqliteStore
 from otpy.testing import eventually
 from otpy.tools.cli import main
 from tests.helpers.paths import FORMATS
-from tests.helpers.releases import each_compatible_release
+from tests.helpers.releases import LATEST
 from tests.ra.clusters import with_election_timeouts
 from tests.ra.programs import NODES, programs  # noqa: F401 - a fixture
 
@@ -113,13 +113,12 @@ def test_a_file_is_written_whole_and_never_over_another(tmp_path, monkeypatch):
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"1"]
 
 
-@each_compatible_release
-def test_members_of_a_release_are_superseded_and_keep_their_data(programs, release):  # noqa: F811
+def test_members_of_a_release_are_superseded_and_keep_their_data(programs):  # noqa: F811
     def answered(name, command):
         return eventually(lambda: type(index := programs.command(name, command)) is int and index)
 
     programs.start("a", SHOP)
-    programs.start("bc", SHOP, release)
+    programs.start("bc", SHOP, LATEST)
     programs.found()
     for name in "bc":
         programs.ask(name, "ra.stop_server('shop')")

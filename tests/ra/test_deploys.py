@@ -5,7 +5,7 @@ import re
 import pytest
 
 from otpy.testing import eventually
-from tests.helpers.releases import SECOND, each_compatible_release
+from tests.helpers.releases import LATEST, RELEASES
 from tests.helpers.waiting import until
 from tests.ra.programs import programs  # noqa: F401 - a fixture
 
@@ -280,18 +280,17 @@ ra.Timings = type("Timings", (ra.Timings,), {"__annotations__": {"snapshot_entri
 """
 
 
-@each_compatible_release
-def test_a_cluster_of_a_release_is_upgraded_under_traffic(programs, release):
+def test_a_cluster_of_a_release_is_upgraded_under_traffic(programs):
     """The members take a snapshot every ten entries, and one is rolled back on the way."""
 
     def traffic():
         before = programs.ask("d", "len(shop.ANSWERED)")
         until(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
 
-    programs.start("abcd", ORDERS, release, OFTEN)
+    programs.start("abcd", ORDERS, LATEST, OFTEN)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
-    for name, otpy in (("a", "current"), ("b", "current"), ("a", release), ("c", "current")):
+    for name, otpy in (("a", "current"), ("b", "current"), ("a", LATEST), ("c", "current")):
         traffic()
         programs.deploy(name, ORDERS, otpy=otpy, prelude=OFTEN)
         programs.lead(name)
@@ -306,8 +305,7 @@ def test_a_cluster_of_a_release_is_upgraded_under_traffic(programs, release):
         assert "differs" not in programs.log(name)
 
 
-@each_compatible_release
-def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(programs, release):
+def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(programs):
     code = ORDERS.replace("cents: int\n", "cents: int\n    plan: object = None\n\nPLAN = {}\n")
     code = code.replace("append(command)", "append(Order(command.quantity, 995, PLAN))")
     applier = "__import__('otpy').sys.get_state(node.own(ra.Members).table['shop'].applier)"
@@ -322,7 +320,7 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(pr
         before = rounds()
         until(lambda: rounds() > before + 1, 120.0)  # the second round ends the first
 
-    programs.start("abcd", code, release)
+    programs.start("abcd", code, LATEST)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
     until(lambda: programs.ask("d", "len(shop.ANSWERED)") > 5)
@@ -337,7 +335,7 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(pr
 
 
 def test_entries_by_position_are_replaced_before_the_fields_can_change_places(programs):
-    programs.start("a", ORDERS, SECOND)
+    programs.start("a", ORDERS, RELEASES["0.2"])
     programs.found("a", FIRST)
     programs.ask("a", ORDER.format(""))
     programs.command("a", "'refuse'")
@@ -346,5 +344,5 @@ def test_entries_by_position_are_replaced_before_the_fields_can_change_places(pr
     assert programs.ask("a", ORDER.format("")) == 5
     programs.deploy("a", WITH_NOTE, kill=True)
     programs.awaits("a", [[0, 995], [2, 5], [2, 5]], "shop.plain(state)")
-    programs.deploy("a", ORDERS, otpy=SECOND)
+    programs.deploy("a", ORDERS, otpy=RELEASES["0.2"])
     eventually(lambda: "newer_otpy:raft_format_2" in programs.log("a"))

@@ -1,38 +1,50 @@
-"""Record what a release has: ``python -m tests.across.released WHAT [COMMIT]``.
+"""Record a release: ``python -m tests.across.released COMMIT``.
 
-``surface``, ``wire_names`` and ``pickles`` each write ``COMMIT.txt`` in their folder. ``formats``
-writes the samples in ``tests/formats/COMMIT`` that do not exist yet. The default commit is that of
-the latest release.
+The command adds the release to ``releases.txt``, writes the samples of its stored formats to
+``tests/formats/COMMIT``, and replaces the three records in this folder. It never changes an
+existing sample. Without a commit, it renews the records of the latest release.
 """
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-from tests.helpers.paths import ROOT
-from tests.helpers.releases import LATEST, unpack
+from tests.helpers.paths import FORMATS, ROOT
+from tests.helpers.releases import LATEST, LIST, RELEASES, git, unpack
 
 HERE = Path(__file__).parent
-RECORDS = {"surface": "surfaces", "wire_names": "wire_names", "pickles": "pickles"}
+RECORDS = ("surface", "wire_names", "pickles")  # each script prints the file of its name
 
 
-def main(what: str, commit: str = LATEST) -> None:
-    """Run the script of that name with a release."""
+def version_of(commit: str) -> str:
+    """Return the version of a commit, without a last number of 0."""
+    source = git("show", f"{commit}:otpy/__init__.py").decode()
+    (version,) = re.findall(r'__version__ = "(.+)"', source)
+    if "dev" in version:
+        raise SystemExit(f"{commit} has the version {version}, so it is no release")
+    return version.removesuffix(".0")
+
+
+def main(commit: str = LATEST) -> None:
+    """Run the scripts of this folder on the code of a release."""
+    version = version_of(commit)
+    if RELEASES.get(version, commit) != commit:
+        raise SystemExit(f"{LIST.name} has {version} already, as {RELEASES[version]}")
     with tempfile.TemporaryDirectory() as temporary:
         home = unpack(Path(temporary), "otpy", commit=commit)
         released = {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{ROOT}"}
-        if what in RECORDS:
-            command = [sys.executable, str(HERE / f"{what}.py")]
-            record = subprocess.check_output(command, env=released)
-            (HERE / RECORDS[what] / f"{commit}.txt").write_bytes(record)
-        elif what == "formats":
-            samples = ROOT / "tests" / "formats" / commit
-            command = [sys.executable, str(HERE / "write_formats.py"), str(samples)]
-            subprocess.run(command, env=released, check=True)
-        else:
-            raise SystemExit(f"{what!r}; expected surface, wire_names, pickles or formats")
+        command = [sys.executable, HERE / "write_formats.py", FORMATS / commit]
+        subprocess.run(command, env=released, check=True)
+        for name in RECORDS:
+            record = subprocess.check_output([sys.executable, HERE / f"{name}.py"], env=released)
+            (HERE / f"{name}.txt").write_bytes(record)
+    if version not in RELEASES:
+        LIST.write_text(f"{LIST.read_text()}{version} {commit}\n")
+        removed = HERE / "removed.txt"
+        removed.write_text("".join(re.findall(r"(?m)^#.*\n", removed.read_text())))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The part of ``mixed_shop`` that needs otpy 0.4: stored keys, alarms, typed requests and more.
+"""A part of ``mixed_shop``: stored keys, alarms, typed requests and more.
 
 The samples in ``tests/formats`` name its classes.
 """
@@ -61,7 +61,7 @@ class Bid:
 
 
 def bid_of(origin: str) -> Bid:
-    """A bid with an attribute for each kind of value that 0.4 has added."""
+    """A bid with an attribute for each kind of value that is converted or is an exception."""
     bid = Bid(origin)
     bid.price = Money(995)
     bid.share = Fraction(1, 3)

@@ -1,4 +1,4 @@
-"""The part of ``mixed_shop`` that needs otpy 0.7: a fenced leader, elected with ``in_database``.
+"""A part of ``mixed_shop``: a fenced leader, elected with ``in_database``.
 
 The leader numbers bills in the database that holds its election, which is PostgreSQL or SQLite.
 """

@@ -1,6 +1,6 @@
 """What ``test_hand_over.py`` has its nodes do."""
 
-from otpy import At, CallExit, GenServer, Ok, Reply, gen_server, node, process, supervisor, sys
+from otpy import At, GenServer, Ok, Reply, gen_server, node, process, supervisor, sys
 from otpy.testing import eventually
 
 
@@ -10,19 +10,6 @@ class Echo(GenServer):
 
     def handle_call(self, request, from_, state):
         return Reply(request)
-
-
-def start_server():
-    gen_server.start(Echo, None, name="echo")
-
-
-def call_and_end(to):
-    answer = gen_server.call(At("echo", to), "hello", 30.0, wait=True)
-    gen_server.stop(At("echo", to))
-    try:
-        gen_server.call(At("echo", to), "late", 30.0, wait=True)
-    except CallExit as error:
-        return [answer, type(error).__name__]
 
 
 def never_answer():

@@ -1,10 +1,10 @@
-"""A leader that numbers invoices: with ``Postgres`` in 0.6, and with the fence since."""
+"""A fenced leader that numbers invoices."""
 
 import threading
 
 from sqlalchemy import create_engine, text
 
-from otpy import Leader, Postgres, election, supervisor
+from otpy import Leader, election, supervisor
 
 WAIT = 30  # seconds
 LAST = text("SELECT coalesce(max(number), 0) FROM invoice")
@@ -22,11 +22,10 @@ def reach(moment):
 
 
 def start(url, host, ttl):
-    """Start a candidate, and return whether it has a fence."""
+    """Start a candidate."""
     engine = create_engine(url.replace("postgresql", "postgresql+psycopg"))
-    if has_fence := hasattr(election, "fence"):
-        election.fence(engine)
-    billing = (election.in_database if has_fence else Postgres)("billing", url, ttl=ttl)
+    election.fence(engine)
+    billing = election.in_database("billing", url, ttl=ttl)
 
     class Billing(Leader, election=billing, every=0.02):
         def handle_tick(self, state):
@@ -38,11 +37,6 @@ def start(url, host, ttl):
                 reach("before the commit")
 
     supervisor.start_link([Billing], strategy="one_for_one", name="billing")
-    return has_fence
-
-
-def stop():
-    supervisor.stop("billing")
 
 
 def hold(moment):

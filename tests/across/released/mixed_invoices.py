@@ -1,10 +1,9 @@
-"""Values that otpy 0.3 reads only in part, and what a ``mixed_node`` does with them."""
+"""Values with attributes beyond their fields, and what a ``mixed_node`` does with them."""
 
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from otpy import OtpyError, PubSub, erpc, process, pubsub, supervisor
+from otpy import erpc
 from otpy.distribution import codec
 
 
@@ -37,29 +36,9 @@ def decoded_invoices(data, function):
     return invoices == [paid_invoice()] * 10, invoices[-1].paid
 
 
-def subscribe():
-    supervisor.start_link([(PubSub, {"name": "news"})])
-    pubsub.subscribe("news", "invoices")
+def is_paid_after_echo(other):
+    return erpc.call(other, same, paid_invoice(), timeout=30).paid
 
 
-def broadcasts():
-    found = []
-    with suppress(OtpyError):
-        while True:
-            found.append(str(process.receive(timeout=0)))
-    return found
-
-
-def outcome(what, other):
-    """The result or error of something that otpy 0.3 could not do in full."""
-    attempts = {
-        "send invoice": lambda: erpc.call(other, same, paid_invoice(), timeout=30).paid,
-        "send path": lambda: erpc.cast(other, same, Path("1.png")),
-        "fetch error": lambda: erpc.call(other, KeyError, timeout=30),
-        "broadcast path": lambda: pubsub.broadcast("news", "invoices", Path("1.png")),
-        "broadcast text": lambda: pubsub.broadcast("news", "invoices", other),
-    }
-    try:
-        return repr(attempts[what]())
-    except OtpyError as error:
-        return str(error)
+def fetched_error(other):
+    return repr(erpc.call(other, KeyError, timeout=30))

@@ -3,7 +3,7 @@
 A line in is ``[function, *arguments]``, with a function of this module or ``"module:function"``,
 such as one of ``mixed_shop``; a line out is
 ``[true, value]`` or ``[false, traceback]``. The functions run in one process of the node, which
-traps exits. They use names only that the first release has. The program ends with its stdin.
+traps exits. They use only names that the latest release has. The program ends with its stdin.
 
 Both versions import it as ``mixed_node``, so that they can name its functions and classes to each
 other.
@@ -42,13 +42,9 @@ from otpy import (
     start_node,
     supervisor,
 )
+from otpy.distribution import handshake
 from otpy.terms.signals import CastSignal
 from otpy.testing import eventually
-
-try:
-    from otpy.distribution import handshake
-except ImportError:  # the first release
-    from otpy.distribution import hello as handshake
 
 ANSWER_TIMEOUT = 30.0  # seconds
 SUPERVISOR = "the leader's supervisor"
@@ -90,19 +86,6 @@ def sees(names: list[str]) -> None:
     """Wait until this node is connected to exactly these, itself left out."""
     others = sorted({*names} - {node.self_()})
     eventually(lambda: sorted(node.list_()) == others, ANSWER_TIMEOUT)
-
-
-def publish(other: str) -> list[str]:
-    """Start a pubsub and presence, which the first release does not have, and use them."""
-    from otpy import Presence, PubSub, presence, pubsub
-
-    children = [(PubSub, {"name": "news"}), (Presence, {"name": "users"})]
-    supervisor.start_link(children, strategy="one_for_one")
-    pubsub.subscribe("news", "topic")
-    presence.track("users", self_pid(), "topic", "ann", None)
-    pubsub.direct_broadcast(other, "news", "topic", "lost")
-    pubsub.broadcast("news", "topic", "hello")
-    return [process.receive(str), *map(str, presence.list_("users", "topic"))]
 
 
 def ping(name: str) -> str:
@@ -346,18 +329,13 @@ def send_odd(kind: str, name: str, to: str) -> list[Any]:
     A cast of 5 is changed so that it has an unknown tag ("signal"), one field more ("field"), or
     a value of an unknown tag ("value"); a "frame" is of an unknown kind.
     """
-    try:
-        from otpy.distribution.frames import encode_signal  # otpy 0.7 and earlier
-    except ImportError:
-        from tests.helpers.frames import encode_signal
-
     cast = CastSignal(self_pid(), At(name, to), 5)
-    fields = msgspec.msgpack.decode(encode_signal(cast))
+    fields = msgspec.msgpack.decode(msgspec.msgpack.encode(cast))[:-1]  # without its trace
     match kind:
         case "signal":
             fields[0] = 99
         case "field":
-            fields.append("a later field")
+            fields += [None, "a later field"]
         case "value":
             fields[-1] = [99, "a later value"]
         case _:
@@ -374,14 +352,14 @@ def send_odd(kind: str, name: str, to: str) -> list[Any]:
 
 def greet_with_more() -> None:
     """From now on say more in the frames with which nodes meet than any version knows."""
-    for name, known in (("hello", 8), ("ack", 3)):
+    for name in ("hello", "ack"):
         greeting = getattr(handshake, name)
 
-        def longer(*args: Any, greeting: Any = greeting, known: int = known, **more: Any) -> bytes:
+        def longer(*args: Any, greeting: Any = greeting, **more: Any) -> bytes:
             frame: bytes = greeting(*args, **more)
             fields = msgspec.msgpack.decode(frame[1:])
-            # The last field of a hello, a list of words, is younger than the first release.
-            fields += [[]] * (known - len(fields)) + ["a later field"]
+            # The current version reads one more field of a hello than the release sends.
+            fields += ["9.0.0", "a later field"]
             return frame[:1] + msgspec.msgpack.encode(fields)
 
         setattr(handshake, name, longer)

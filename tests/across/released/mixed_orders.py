@@ -1,4 +1,4 @@
-"""The part of ``mixed_shop`` that needs otpy 0.5: saved tasks, saved requests and request ids.
+"""A part of ``mixed_shop``: saved tasks, saved requests and request ids.
 
 An order starts a task that charges for it, and then sends a saved request to a till. The samples in
 ``tests/formats`` name its classes and functions.

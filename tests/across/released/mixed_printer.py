@@ -1,4 +1,4 @@
-"""The part of ``mixed_shop`` that needs otpy 0.8: a ``Command`` that a horde moves between nodes.
+"""A part of ``mixed_shop``: a ``Command`` that a horde moves between nodes.
 
 The program notes in a journal when it starts, and when it gets its stop signal.
 """

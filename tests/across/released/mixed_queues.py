@@ -1,4 +1,4 @@
-"""Keys with every kind of pending task, in the horde of ``mixed_keys``. It runs on 0.5, too."""
+"""Keys with every kind of pending task, in the horde of ``mixed_keys``."""
 
 from pathlib import Path
 

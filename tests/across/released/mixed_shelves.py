@@ -1,4 +1,4 @@
-"""The part of ``mixed_shop`` that needs otpy 0.6: rows, watches and limits for saved tasks.
+"""A part of ``mixed_shop``: rows, watches and limits for saved tasks.
 
 Each client orders goods for the shelves, and a saved task delivers them. Every shelf has a row in
 the shop's own table, and every node watches all shelves for as long as it runs.

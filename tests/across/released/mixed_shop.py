@@ -1,9 +1,8 @@
 """A program that uses every subsystem with its own dataclasses, on a node of ``mixed_node``.
 
-It uses only names that 0.3 has, and 0.2 can import it; ``mixed_auctions`` adds what needs 0.4,
-``mixed_orders`` what needs 0.5, ``mixed_shelves`` what needs 0.6, ``mixed_billing`` what needs 0.7,
-and ``mixed_printer`` what needs 0.8. ``open_shop`` starts its tree, and ``start_requests`` a
-client. The other functions check one subsystem each.
+``mixed_auctions``, ``mixed_orders``, ``mixed_shelves``, ``mixed_billing`` and ``mixed_printer`` are
+further parts of it. ``open_shop`` starts its tree, and ``start_requests`` a client. The other
+functions check one subsystem each.
 
 The samples in ``tests/formats`` name its classes.
 """
@@ -403,7 +402,7 @@ def in_books() -> list[str]:
     return [origin_of(one.item) for one in answer.value.transfers]
 
 
-# Pubsub and presence alone, which 0.2 also shares.
+# Pubsub and presence alone.
 
 
 def open_news() -> None:

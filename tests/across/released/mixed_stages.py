@@ -11,7 +11,7 @@ class Source(GenStage):
         return Producer([0, 1, 2])
 
     def handle_demand(self, demand, events):
-        return Emit(events, []) if events else None  # 0.2 would count an empty list as in flight
+        return Emit(events, [])
 
 
 class Sink(GenStage):

@@ -4,7 +4,6 @@ import datetime as dt
 import decimal
 import enum
 import uuid
-from collections import deque
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -12,10 +11,8 @@ import msgspec
 
 from otpy import (
     At,
-    CallExit,
     Crash,
     Global,
-    NotSendable,
     Pid,
     RemoteError,
     Via,
@@ -70,16 +67,6 @@ def same(value):
 def echoed(other):
     """Whether each value comes back from another node as it was."""
     return [erpc.call(other, same, value, timeout=30) == value for value in VALUES]
-
-
-def refusal(other, what):
-    """Why a call to a name that nobody has fails, and whether it failed before it was sent."""
-    try:
-        gen_server.call(At("nobody", other), deque() if what == "deque" else Point(1, 2), 30)
-    except NotSendable as error:
-        return "at once", str(error)
-    except CallExit as error:
-        return "later", str(error.reason)
 
 
 def call_nobody():

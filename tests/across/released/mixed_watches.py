@@ -1,4 +1,4 @@
-"""A counter and its watchers, on a node of ``mixed_node``. Release 0.5 can host the counter."""
+"""A counter and its watchers, on a node of ``mixed_node``."""
 
 from otpy import GenServer, Ok, gen_server, horde, process
 from otpy.testing import eventually

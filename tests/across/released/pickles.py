@@ -90,16 +90,21 @@ def contents(value):
     return type(value), {name: contents(one) for name, one in held.items()}
 
 
-def main():
+def paths():
+    """One path of each public value."""
     import surface
 
-    paths = {
+    found = {
         id(value): f"{module.__name__}:{name}"
         for module in reversed(surface.public_modules().values())
         for name in surface.listed(module)
         if is_value(value := getattr(module, name))
     }
-    for path in sorted(paths.values()):
+    return sorted(found.values())
+
+
+def main():
+    for path in paths():
         print(path, base64.b64encode(pickle.dumps(sample(path))).decode())
 
 

@@ -2,9 +2,8 @@
 
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
-node may meet a value that it cannot read. The shop includes ``mixed_auctions``, from 0.5 on also
-``mixed_orders``, from 0.6 on ``mixed_shelves``, from 0.7 on ``mixed_billing``, and from 0.8 on
-``mixed_printer``.
+node may meet a value that it cannot read. The shop includes ``mixed_auctions``, ``mixed_orders``,
+``mixed_shelves``, ``mixed_billing`` and ``mixed_printer``.
 """
 
 import re
@@ -15,14 +14,7 @@ from itertools import pairwise
 import pytest
 
 from tests.across.released.members import Member, Start, Version, ask_all, clusters_in
-from tests.helpers.releases import (
-    EIGHTH,
-    FIFTH,
-    SEVENTH,
-    SIXTH,
-    each_compatible_release,
-    releases_since,
-)
+from tests.helpers.releases import LATEST
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -47,17 +39,9 @@ def check_terms(terms: list[list]) -> None:
 class Deploy:
     """The nodes of the shop, and what their clients were answered."""
 
-    def __init__(
-        self, start: Start, release: Version, shorts: str, with_raft: str, **node_options: str
-    ) -> None:
+    def __init__(self, start: Start, shorts: str, with_raft: str, **node_options: str) -> None:
         self.start = start
-        self.has_orders = release in releases_since(FIFTH)
-        self.has_shelves = release in releases_since(SIXTH)
-        self.has_billing = release in releases_since(SEVENTH)
-        self.has_printer = release in releases_since(EIGHTH)
-        self.node_options = {"imports": "mixed_auctions", **node_options}
-        if self.has_orders:
-            self.node_options["imports"] = "mixed_shelves" if self.has_shelves else "mixed_orders"
+        self.node_options = {"imports": "mixed_shelves", **node_options}
         self.names = [f"{short}@127.0.0.1" for short in shorts]
         self.with_raft = [f"{short}@127.0.0.1" for short in with_raft]
         self.has_auctioneer = shorts == with_raft
@@ -80,20 +64,16 @@ class Deploy:
         if first:
             members[0].ask("mixed_shop:start_clusters", self.with_raft)
         ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
-        if self.has_orders:
-            ask_all([*new.values()], "mixed_orders:open_orders", str(folder))
-        if self.has_shelves:
-            ask_all([*new.values()], "mixed_shelves:open_shelves", str(folder))
+        ask_all([*new.values()], "mixed_orders:open_orders", str(folder))
+        ask_all([*new.values()], "mixed_shelves:open_shelves", str(folder))
         if self.has_auctioneer:
             ask_all([*new.values()], "mixed_auctions:start_auctioneer")
         for short, member in new.items():
             self.lives[short] = f"{short}{len(self.all_lives)}"
             self.all_lives.append(self.lives[short])
             member.ask("mixed_shop:start_requests", self.lives[short])
-        if self.has_billing:
-            self.start_billing(new, first)
-        if self.has_printer:
-            self.move_printer([*new.values()], first)
+        self.start_billing(new, first)
+        self.move_printer([*new.values()], first)
         if member.name in self.with_raft:  # each version gets to lead the other
             member.ask("mixed_shop:lead_raft")
         member.ask("mixed_shop:add_reminders", self.names)
@@ -168,8 +148,7 @@ class Deploy:
             assert {"first", *self.answered["items"]} <= {*items}
             if member.name in self.with_raft:
                 assert {*self.answered["bids"]} <= {*member.ask("mixed_auctions:deposits")}
-            if self.has_orders:
-                member.ask("mixed_orders:repeat_orders", self.answered["orders"])
+            member.ask("mixed_orders:repeat_orders", self.answered["orders"])
             assert not HARM.search(member.complaints()), member.complaints()
 
     def stop_all_requests(self) -> None:
@@ -189,19 +168,16 @@ class Deploy:
         if self.has_auctioneer:
             check_terms(answered["auctioneers"])
         members = [*self.running.values()]
-        if self.has_orders:
-            assert answered["orders"]
-            ask_all(members, "mixed_orders:open_warehouse")
-            ask_all(members, "mixed_orders:check_orders", answered["orders"], self.all_lives)
-        if self.has_shelves:
-            assert answered["goods"]
-            folder = str(members[0].folder)
-            for member in members:
-                member.ask("mixed_shelves:check_shelves", folder, answered["goods"])
-            members[0].ask("mixed_shelves:delete_shelves", folder)
-            ask_all(members, "mixed_shelves:await_deletions")
-        if self.has_billing:
-            members[0].ask("mixed_billing:check_bills", self.billing_url(members[0]))
+        assert answered["orders"]
+        ask_all(members, "mixed_orders:open_warehouse")
+        ask_all(members, "mixed_orders:check_orders", answered["orders"], self.all_lives)
+        assert answered["goods"]
+        folder = str(members[0].folder)
+        for member in members:
+            member.ask("mixed_shelves:check_shelves", folder, answered["goods"])
+        members[0].ask("mixed_shelves:delete_shelves", folder)
+        ask_all(members, "mixed_shelves:await_deletions")
+        members[0].ask("mixed_billing:check_bills", self.billing_url(members[0]))
         for member in self.running.values():
             member.ask("mixed_keys:check_answers", answered["keys"])
             member.ask("mixed_auctions:check_lots", answered["bids"])
@@ -217,20 +193,18 @@ class Deploy:
         pytest.param("abc abC aBC abC abc", marks=pytest.mark.long),
     ],
 )
-@each_compatible_release
 def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
-    start_members: Callable[[], Start], servers: Callable, release: Version, stages: str
+    start_members: Callable[[], Start], servers: Callable, stages: str
 ) -> None:
     first, *later = (
-        {letter.lower(): "current" if letter.isupper() else release for letter in stage}
+        {letter.lower(): "current" if letter.isupper() else LATEST for letter in stage}
         for stage in stages.split()
     )
-    options = {}
-    if release in releases_since(SIXTH):  # the other tests of this file use the local directory
-        postgres, database = servers("postgres"), f"{release}_{stages.replace(' ', '_')}"
-        postgres.sql(f'CREATE DATABASE "{database}"')
-        options = {"cluster": postgres.url(database=database), "cluster_name": "shop"}
-    deploy = Deploy(start_members(), release, "abc", with_raft="abc", **options)
+    # The other tests of this file use the local directory.
+    postgres, database = servers("postgres"), f"deploy_{stages.replace(' ', '_')}"
+    postgres.sql(f'CREATE DATABASE "{database}"')
+    options = {"cluster": postgres.url(database=database), "cluster_name": "shop"}
+    deploy = Deploy(start_members(), "abc", with_raft="abc", **options)
     deploy.join(**first)
     for stage in later:
         for short, version in stage.items():
@@ -240,28 +214,25 @@ def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
     deploy.finish()
 
 
-@each_compatible_release
 def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
-    start_members: Callable[[], Start], release: Version
+    start_members: Callable[[], Start],
 ) -> None:
-    deploy = Deploy(start_members(), release, "ab", with_raft="a")
+    deploy = Deploy(start_members(), "ab", with_raft="a")
     deploy.join(a="current")
-    deploy.join(b=release)
+    deploy.join(b=LATEST)
     deploy.stop_all_requests()
     bank = deploy.running.pop("a")
     bank.ask("mixed_shop:close_shop")  # all carts and keys move to the released node
-    if deploy.has_shelves:
-        bank.ask("mixed_shelves:check_shelves", str(bank.folder), deploy.answered["goods"])
+    bank.ask("mixed_shelves:check_shelves", str(bank.folder), deploy.answered["goods"])
     deploy.finish()
     bank.kill()
 
 
-@each_compatible_release
 def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versions(
-    start_members: Callable[[], Start], release: Version
+    start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    nodes = start({"imports": "first_use"}, a=release, b=release, c="current", d="current")
+    nodes = start({"imports": "first_use"}, a=LATEST, b=LATEST, c="current", d="current")
     first, second, third, web = nodes
     ask_all(nodes, "sees", [one.name for one in nodes])
     ask_all(nodes, "first_use:open_shop")

@@ -1,7 +1,9 @@
 """Files that a released version wrote are opened whole, and mean what they meant.
 
-``tests/formats`` has such files; ``write_leases.py`` and ``write_formats.py`` say how they were
-written. ``test_formats_in_stores.py`` has the samples that need a server.
+``tests/formats`` has such files, and ``write_formats.py`` says how they are written. The folder
+``otpy-lease-1`` has the ``state_dir`` of three nodes as a power cut would leave it, and its
+``values.json`` says what they hold. ``test_formats_in_stores.py`` has the samples that need a
+server.
 """
 
 import json
@@ -40,7 +42,7 @@ from tests.across.released.samples import (
     succeed_leader,
 )
 from tests.helpers.paths import FORMATS
-from tests.helpers.releases import CURRENT, EIGHTH, FIFTH, FOURTH, SEVENTH, SIXTH
+from tests.helpers.releases import CURRENT
 
 LEASES = FORMATS / "otpy-lease-1"
 VALUES: dict[str, Any] = json.loads((LEASES / "values.json").read_text())
@@ -165,7 +167,7 @@ def directories(sample: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         yield tmp_path
 
 
-@each_sample("directories", since=SIXTH)
+@each_sample("directories", since="0.6")
 def test_a_node_of_a_named_cluster_looks_in_the_stored_directory(directories: Path) -> None:
     options = {"cookie": COOKIE, "cluster": "sqlite:///shop.db", "cluster_name": "shop"}
     with pytest.raises(NodeNameTaken):
@@ -174,7 +176,7 @@ def test_a_node_of_a_named_cluster_looks_in_the_stored_directory(directories: Pa
         start_node("below@127.0.0.1", directory=directories / "given", **options).stop()
 
 
-@each_sample("directories", since=SIXTH)
+@each_sample("directories", since="0.6")
 def test_commands_find_the_stored_entry_of_a_node_with_another_discovery(directories: Path) -> None:
     assert "unlisted@127.0.0.1" in [entry.name for entry in UnlistedNodes(()).found()]
 
@@ -227,14 +229,14 @@ def test_a_replaced_member_keeps_its_identity_and_one_that_differed_takes_the_st
         member.kill()
 
 
-@each_sample("raft.backup", since=FOURTH)
+@each_sample("raft.backup", since="0.4")
 def test_a_stored_backup_is_restored_with_its_holders_and_their_tokens(reader, sample) -> None:
     holders, tokens = zip(*reader.ask("stored_shop:read_backup", str(sample)), strict=True)
     assert holders == ("ann", "bob", "eve")
     assert tokens[0] < 2**50 < tokens[1] < tokens[2]  # each is of another epoch
 
 
-@each_sample("raft-epoch.zip", since=FOURTH)
+@each_sample("raft-epoch.zip", since="0.4")
 def test_a_restored_member_goes_on_in_its_epoch(start_members, sample, tmp_path) -> None:
     folder = copied(sample, tmp_path / "sample")
     last = int((folder / "index").read_text())
@@ -272,7 +274,7 @@ def test_djangos_stored_election_keeps_its_leader_and_its_token(reader, sample, 
         assert succeed_leader(reader, "django", str(file), end_term) > token
 
 
-@each_sample("elections.db", since=SEVENTH)
+@each_sample("elections.db", since="0.7")
 @pytest.mark.parametrize(
     ("kind", "leader"), [("sqlite", "a@127.0.0.1"), ("sqlite with schema", "tenant@127.0.0.1")]
 )
@@ -289,7 +291,7 @@ def test_a_stored_election_in_sqlite_keeps_its_leader_and_its_token(
         assert succeed_leader(reader, kind, str(file), end_term, leader) > token
 
 
-@each_sample("renewal", since=SEVENTH)
+@each_sample("renewal", since="0.7")
 def test_a_stored_renewal_beside_sqlite_prolongs_the_term_in_the_row(
     reader, sample, tmp_path
 ) -> None:
@@ -306,7 +308,7 @@ def test_a_stored_renewal_beside_sqlite_prolongs_the_term_in_the_row(
     assert not renewal.exists()
 
 
-@each_sample("values-elections", since=SEVENTH)
+@each_sample("values-elections", since="0.7")
 def test_stored_elections_are_read_whole_and_find_their_leader(reader, sample, tmp_path) -> None:
     file = copied(sample.with_name("elections.db"), tmp_path / "shop.db")
     with closing(sqlite3.connect(file, isolation_level=None)) as database:
@@ -315,14 +317,14 @@ def test_stored_elections_are_read_whole_and_find_their_leader(reader, sample, t
     assert leader == "tenant@127.0.0.1"
 
 
-@each_sample("fence.json", since=SEVENTH)
+@each_sample("fence.json", since="0.7")
 def test_the_fence_has_the_lock_that_a_release_has_taken(sample) -> None:
     stored = json.loads(sample.read_text())
     mark = Mark(stored["election"], "anybody", 1, "shop", "public", stored["table_oid"])
     assert mark.lock == stored["lock"]
 
 
-@each_sample("lead.db", since=EIGHTH)
+@each_sample("lead.db", since="0.8")
 def test_otpy_lead_goes_on_with_the_token_of_its_stored_election(sample, tmp_path) -> None:
     file = copied(sample, tmp_path / "shop.db")
     with closing(sqlite3.connect(file, isolation_level=None)) as database:
@@ -333,7 +335,7 @@ def test_otpy_lead_goes_on_with_the_token_of_its_stored_election(sample, tmp_pat
         assert int(lead.satisfies(re.compile(r"token=(\d+)").search)[1]) > token
 
 
-@each_sample("values-commands", since=EIGHTH)
+@each_sample("values-commands", since="0.8")
 def test_stored_commands_are_read_whole_and_keep_their_ids(reader, sample) -> None:
     plain, *others = reader.ask("stored_commands:read_values", str(sample))
     assert plain == "sleep 60"
@@ -350,13 +352,13 @@ def test_a_saved_key_goes_on_with_its_state_and_the_next_version(
     assert mixed_keys.saved("ann") == (["tea", "milk", "bread"], 3)
 
 
-@each_sample("store.db", since=FOURTH)
+@each_sample("store.db", since="0.4")
 def test_stored_keys_keep_their_states_alarms_tasks_and_receipts(reader, sample, tmp_path) -> None:
     file = copied(sample, tmp_path / "store.db")
     check_keys(reader, f"sqlite:///{file}", sample)
 
 
-@each_sample("store.db", since=EIGHTH)
+@each_sample("store.db", since="0.8")
 def test_a_stored_receipt_lasts_a_day_from_its_saved_at(sample, tmp_path, monkeypatch) -> None:
     file = copied(sample, tmp_path / "store.db")
     receipts = "WHERE class_name = 'otpy receipt 1' AND length(identity) = 0"  # none that is held
@@ -374,7 +376,7 @@ def test_a_stored_receipt_lasts_a_day_from_its_saved_at(sample, tmp_path, monkey
             assert database.execute(query).fetchall()[0][0] == remaining
 
 
-@each_sample("store.db", since=FIFTH)
+@each_sample("store.db", since="0.5")
 def test_the_stored_index_of_tags_is_kept_and_no_other_is_added(reader, sample, tmp_path) -> None:
     file = copied(sample, tmp_path / "store.db")
     with closing(sqlite3.connect(file)) as database:
@@ -385,7 +387,7 @@ def test_the_stored_index_of_tags_is_kept_and_no_other_is_added(reader, sample, 
         assert dict(database.execute(query)) == stored
 
 
-@each_sample("values-attributes", since=FOURTH)
+@each_sample("values-attributes", since="0.4")
 def test_stored_attributes_and_typed_requests_are_read_whole(reader, sample) -> None:
     reader.ask("stored_auctions:read_values", str(sample))
 

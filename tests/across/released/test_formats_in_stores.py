@@ -21,14 +21,13 @@ from tests.across.released.samples import (
     is_since,
     succeed_leader,
 )
-from tests.helpers.releases import FIFTH, FOURTH, SIXTH
 
 EACH_RECORD = each_sample("elections.json", "otpy-elections.json")
 
 
 def check_nodes(url, sample):
     """Check that the row of the release's node is read, and that its signature is valid."""
-    if is_since(SIXTH, sample):
+    if is_since("0.6", sample):
         with closing(TABLES[kind_of(url)](url, "shop", creates=False)) as table:
             (row,) = table.read()
         assert (row.name, row.hidden, row.script) == ("listed@127.0.0.1", False, True)
@@ -66,7 +65,7 @@ def test_tables_of_mysql_keep_the_keys_the_ledger_and_the_election(servers, read
     assert succeed_leader(reader, "mariadb", url, end_term) > token
 
 
-@each_sample("once.json", since=FIFTH)
+@each_sample("once.json", since="0.5")
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
 def test_once_holds_the_lock_that_a_release_waits_for(servers, reader, sample, kind):
     server, lock = servers(kind), json.loads(sample.read_text())[kind]
@@ -88,7 +87,7 @@ def test_keys_of_redis_keep_the_ledger_and_the_election(servers, reader, sample)
         server.ask("HSET", key, *(one for pair in fields.items() for one in pair))
     for key, scores in keys["zset"].items():
         server.ask("ZADD", key, *(one for pair in scores.items() for one in reversed(pair)))
-    if is_since(FOURTH, sample):
+    if is_since("0.4", sample):
         assert reader.ask("stored_shop:read_history", url) == ["failed", "failed"]
     reader.ask("stored_shop:start_cron", url)
     check_ledger(reader, ["log"], sample)

@@ -1,4 +1,4 @@
-"""Properties that were plain attributes in a release can still be assigned."""
+"""A test can assign the properties that the reference shows as attributes."""
 
 import time
 

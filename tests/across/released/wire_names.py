@@ -5,10 +5,13 @@
     otpy.terms.messages:Down: fields ref pid reason
     otpy.distribution.erpc:call: def (node, fn, /, *args, timeout=None)
 
-They are derived from the code: whatever is public, every class whose instances the codec can
-encode, and every function or class that otpy's own code uses as a value, as in a child
-specification, except those in ``local_names.txt``. Of an internal module that is newer than 0.3,
-only what is public or in ``travelling_names.txt`` counts.
+The list begins with the names in ``wire_names.txt``, which stored data may still have, and with
+those in ``travelling_names.txt``. The rest is derived from the code:
+
+- whatever is public, and the classes that a public value holds;
+- every class whose instances the codec can encode, and every function or class that otpy's own code
+  uses as a value, as in a child specification. This leaves out the names in ``local_names.txt``,
+  and the modules with an underscore.
 
 With an argument the script reads names from standard input instead, and prints what this version
 finds under each.
@@ -19,21 +22,23 @@ import dataclasses
 import enum
 import importlib
 import inspect
+import re
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 import msgspec
+import pickles
 import surface
 from django.conf import settings
 
 import otpy
 from otpy.distribution import codec
 from otpy.terms.errors import OtpyError
-from tests.helpers.releases import is_recorded
 
 HOME = Path(otpy.__file__).parents[1]
 
@@ -51,6 +56,14 @@ def public() -> Iterator[Any]:
     for path, module in surface.public_modules().items():
         if "aio" not in path.split("."):
             yield from (getattr(module, name) for name in surface.listed(module))
+
+
+def held_by_public_values() -> Iterator[str]:
+    """The names in the bytes of a sample of each public value."""
+    for path in pickles.paths():
+        with suppress(OtpyError):
+            parts = msgspec.msgpack.decode(codec.encode_stored(pickles.sample(path)))
+            yield from re.findall(r"otpy\.[\w.]+:[\w.]+", repr(parts))
 
 
 def used_as_values(module: ModuleType) -> Iterator[Any]:
@@ -102,7 +115,7 @@ def fields(value: Any) -> str | None:
 
 
 def listing(cls: Any, names: list[str]) -> str:
-    """The fields of a class. Those after a "+" travel by name, and not to 0.1 and 0.2."""
+    """The fields of a class. Those after a "+" are missing from the encoding by position."""
     known = getattr(cls, "__released_fields__", len(names))
     return " ".join(["fields", *names[:known], *(["+", *names[known:]] if names[known:] else [])])
 
@@ -132,16 +145,18 @@ def derived() -> dict[str, str]:
     for module in modules():
         values += used_as_values(module)
         values += (value for value in vars(module).values() if fields(value))
-    travelling, local = lines_of("travelling_names.txt"), lines_of("local_names.txt")
-    named = {name: value for value in values if (name := name_of(value))}
+    named = {name for value in values if (name := name_of(value))}
     kept = {name_of(value) for value in public()}
+    local = lines_of("local_names.txt")
 
-    def may_travel(name: str) -> bool:
-        is_local = any(fnmatchcase(name, pattern) for pattern in local)
-        return is_recorded(name.partition(":")[0]) and not is_local
+    def is_local(name: str) -> bool:
+        return name not in kept and any(fnmatchcase(name, pattern) for pattern in local)
 
-    chosen = [name for name in named if name in kept or may_travel(name)]
-    return {name: described(named[name]) for name in chosen} | dict(found(travelling))
+    recorded = [line.partition(": ")[0] for line in lines_of("wire_names.txt")]
+    unmarked = [name for name in named if "._" not in name.partition(":")[0]]
+    chosen = [name for name in (*recorded, *unmarked) if not is_local(name)]
+    chosen += [*filter(None, kept), *held_by_public_values(), *lines_of("travelling_names.txt")]
+    return dict(found(chosen))
 
 
 def lines_of(file: str) -> list[str]:

@@ -2,9 +2,6 @@
 
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
 release do the writing, with the programs whose names begin with ``stored_``.
-
-It needs otpy 0.8 or later. Its earlier forms wrote the samples of 0.3 to 0.7, and those of 0.2,
-which are directly in ``tests/formats``.
 """
 
 import json

@@ -57,7 +57,7 @@ def classes():
 def test_the_reference_has_the_members_that_the_lists_of_the_surface_mean_for_users():
     for name, cls, text in classes():
         shown = {*re.findall(rf"(?m)^### `{name}\.(\w+)`$", text)}
-        internal = {*surface.INTERNAL.split(), *surface.FORMERLY_LISTED.get(name, "").split()}
+        internal = {*surface.INTERNAL.split(), *surface.INTERNAL_MEMBERS.get(name, "").split()}
         assert shown & internal == set(), name
         if name in surface.PARTS:
             described = inspect.getmembers(
@@ -76,13 +76,13 @@ def test_the_reference_leaves_out_what_only_otpy_passes_to_a_constructor():
 
 
 def test_each_member_in_the_lists_of_the_surface_exists():
-    lists = [*surface.PARTS.items(), *surface.FORMERLY_LISTED.items()]
+    lists = [*surface.PARTS.items(), *surface.INTERNAL_MEMBERS.items()]
     listed = {f"{name}.{member}" for name, members in lists for member in members.split()}
     found = {
-        line.partition(":")[0]
+        f"{name}.{member}"
         for name, cls, _ in classes()
         if name in dict(lists)
-        for line in surface.members(name, cls)
+        for member in surface.all_members(cls)
     }
     assert listed - found == set()
 
@@ -92,7 +92,7 @@ def test_no_page_refers_to_a_source_file_or_to_an_internal_member():
     files = re.findall(r"`(?:otpy/)?([\w/]+\.py)`", text)
     assert [file for file in files if (ROOT / "otpy" / file).exists()] == []
     for name, member in re.findall(r"\b([A-Z]\w+)\.(\w+)", text):
-        assert member not in surface.FORMERLY_LISTED.get(name, "").split(), name
+        assert member not in surface.INTERNAL_MEMBERS.get(name, "").split(), name
 
 
 def test_the_text_of_a_docstring_is_not_taken_for_markup():

@@ -25,7 +25,7 @@ from tests.devtools.benchmarks.table import (
 )
 from tests.helpers import needs
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import FIRST, unpack_for_tests
+from tests.helpers.releases import unpack_for_tests
 
 SHORT = (
     "beside_backlog",
@@ -180,7 +180,7 @@ def test_a_median_is_compared_turn_by_turn_and_another_figure_as_it_is():
 
 
 def test_each_version_measures_its_own_code(tmp_path):
-    unpack_for_tests(tmp_path, "otpy", "tests", "examples", commit=FIRST)
+    unpack_for_tests(tmp_path, "otpy", "tests", "examples")
     found = versions.compare(
         tmp_path.resolve(), ROOT, "registry_lookup", "TINY", rounds=1, seconds=0
     )

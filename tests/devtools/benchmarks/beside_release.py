@@ -13,7 +13,7 @@ from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.versions import TOLERANCE
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import SIXTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 OURS, RELEASED = "otpy", "0.6"
 # For each kind of server, its program, and the target for each operation as a multiple of 0.6.
@@ -72,7 +72,7 @@ def requests(plan: Plan) -> list[Figure]:
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder:
         releases = {OURS: ROOT}
         try:
-            releases[RELEASED] = unpack(Path(folder), "otpy", commit=SIXTH)
+            releases[RELEASED] = unpack(Path(folder), "otpy", commit=RELEASES["0.6"])
         except (NoHistory, FileNotFoundError) as error:
             made.append(Figure("beside release", RELEASED, "s", skipped=str(error)))
         for kind in SERVERS:

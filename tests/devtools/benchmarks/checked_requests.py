@@ -14,7 +14,7 @@ from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import FIFTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -58,7 +58,7 @@ def requests(plan: Plan) -> list[Figure]:
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder:
         releases = {OURS: None}
         try:
-            releases[RELEASED] = unpack(Path(folder), "otpy", commit=FIFTH)
+            releases[RELEASED] = unpack(Path(folder), "otpy", commit=RELEASES["0.5"])
         except (NoHistory, FileNotFoundError) as error:
             made.append(Figure("checked requests", RELEASED, "s", skipped=str(error)))
         made += _measured(plan, "SQLite", f"sqlite:///{folder}/keys.db", releases)

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.releases import SECOND, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 
 def _year(size: int) -> list[Figure]:
@@ -17,7 +17,7 @@ def _year(size: int) -> list[Figure]:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         ends = {"otpy": stack.enter_context(worker("cron_year:Year", size))}
         try:
-            release = unpack(Path(folder), "otpy", commit=SECOND)
+            release = unpack(Path(folder), "otpy", commit=RELEASES["0.2"])
             ends["0.2"] = stack.enter_context(worker("cron_year:Year", size, release=release))
         except (NoHistory, FileNotFoundError) as error:
             skipped = [Figure(row, "0.2", "s", skipped=str(error))]

@@ -10,7 +10,7 @@ from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import THIRD, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 THREE, SIX, RELEASED = "otpy, 3 nodes", "otpy, 6 nodes", "0.3, 3 nodes"
 RECOVERED = "otpy, 3 nodes, recovered"
@@ -72,7 +72,7 @@ def new(plan: Plan) -> list[Figure]:
         if plan.extras:
             kinds[RECOVERED] = 3, {}
             try:
-                kinds[RELEASED] = 3, {}, unpack(Path(folder), "otpy", commit=THIRD)
+                kinds[RELEASED] = 3, {}, unpack(Path(folder), "otpy", commit=RELEASES["0.3"])
             except (NoHistory, FileNotFoundError) as error:
                 skipped = [Figure("new key, CPU time", RELEASED, "s", skipped=str(error))]
         cpu, memory = _start_keys(plan, GREEN, kinds, plan.count(2000))

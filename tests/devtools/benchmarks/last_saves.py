@@ -10,7 +10,7 @@ from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import FIFTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 ROW = "last saves, CPU time"
 RELEASED = "0.5"
@@ -40,7 +40,7 @@ def beside_release(plan: Plan) -> list[Figure]:
         skipped = []
         try:
             if plan.extras:
-                release = unpack(Path(folder), "otpy", commit=FIFTH)
+                release = unpack(Path(folder), "otpy", commit=RELEASES["0.5"])
                 candidates[RELEASED] = partial(measure, release)
         except (NoHistory, FileNotFoundError) as error:
             skipped = [Figure(ROW, RELEASED, "s", skipped=str(error))]

@@ -22,7 +22,7 @@ from packaging.requirements import Requirement
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import SEVENTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 OURS, RELEASED, OFF, ABSENT = "otpy", "0.7", "plugin off", "not installed"
 UNRELATED, DURABLE, FREEZE = "pytest, other test", "pytest, durable test", "first freeze_time"
@@ -93,7 +93,7 @@ def _install_release(folder: Path) -> Path:
     """Install the wheel of 0.7, and return its folder. Raises ``NoHistory``."""
     source = folder / "source"
     source.mkdir()
-    return _install_wheel(unpack(source, commit=SEVENTH), folder / "released")
+    return _install_wheel(unpack(source, commit=RELEASES["0.7"]), folder / "released")
 
 
 class Project:

@@ -11,7 +11,7 @@ from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import FIFTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 from tests.helpers.servers.certificates import certificate
 
 OURS = "otpy"
@@ -51,7 +51,7 @@ def calls(plan: Plan) -> list[Figure]:
     with ExitStack() as stack:
         pairs = {OURS: _nodes(stack, "Host"), "otpy, as between hosts": _nodes(stack, "OtherHost")}
         try:
-            release = unpack(Path(_folder(stack)), "otpy", commit=FIFTH)
+            release = unpack(Path(_folder(stack)), "otpy", commit=RELEASES["0.5"])
         except (NoHistory, FileNotFoundError) as error:
             made.append(Figure("same host", RELEASED, "s", skipped=str(error)))
         else:

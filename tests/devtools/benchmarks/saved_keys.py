@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.releases import FOURTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 LOCKING, SINGLE = "SELECT FOR UPDATE, UPDATE", "one caller"
 CHECKED = "otpy"
@@ -78,7 +78,7 @@ def row_checks(plan: Plan) -> list[Figure]:
         return [Figure("row checks", CHECKED, "s", skipped=postgres.MISSING)]
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         try:
-            old = unpack(Path(folder), "otpy", commit=FOURTH)
+            old = unpack(Path(folder), "otpy", commit=RELEASES["0.4"])
         except (NoHistory, FileNotFoundError) as error:
             return [Figure("row checks", RELEASED, "s", skipped=str(error))]
         server = stack.enter_context(closing(postgres.Server(settings=postgres.DEFAULTS)))

@@ -15,7 +15,7 @@ from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.devtools.benchmarks.worker import at_once, worker
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import FIFTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -49,7 +49,9 @@ def _with_shops(row):
                 return row(plan, shops)
             skipped = []
             try:
-                shops[RELEASED] = partial(_shop, server, unpack(Path(folder), "otpy", commit=FIFTH))
+                shops[RELEASED] = partial(
+                    _shop, server, unpack(Path(folder), "otpy", commit=RELEASES["0.5"])
+                )
             except (NoHistory, FileNotFoundError) as error:
                 skipped.append(Figure(row.__name__, RELEASED, "s", skipped=str(error)))
             return row(plan, shops) + skipped

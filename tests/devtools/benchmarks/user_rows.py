@@ -10,7 +10,7 @@ from tests.devtools.benchmarks.load import costs, family
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.releases import FIFTH, NoHistory, unpack
+from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 WITHOUT = "otpy, no row"
 CHANGES = "otpy, the row changes"
@@ -52,7 +52,10 @@ def saves(plan: Plan) -> list[Figure]:
         judge(made, STAYS, Reach("<= 1.05 x no row", 1.05, WITHOUT))
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         try:
-            ends = {WITHOUT: ours, RELEASED: shop("old", unpack(folder, "otpy", commit=FIFTH))}
+            ends = {
+                WITHOUT: ours,
+                RELEASED: shop("old", unpack(folder, "otpy", commit=RELEASES["0.5"])),
+            }
         except (NoHistory, FileNotFoundError) as error:
             return [*made, Figure("plain save", RELEASED, "s", skipped=str(error))]
         for row, request in (("plain save", "add"), ("plain read", "status")):

@@ -24,7 +24,7 @@ TESTS = [
     "tests/across/conformance/test_node_start_names.py",
     "tests/inspection/test_names.py",
     "tests/across/released/test_formats.py",
-    "tests/across/released/test_outdated_*.py",
+    "tests/across/released/test_old_raft_folders.py",
     "tests/telemetry/test_each_event.py",
     "tests/across/api/test_secrets.py",
     "tests/across/api/test_timedelta.py",
