@@ -28,7 +28,7 @@ nodes then check every 10 s whether it has restarted. ``node.connect`` checks at
 
 If one node refuses another, the refusing node logs at most one line a minute. The refused node logs
 one line, and no more until it has connected. A node that does not answer the handshake within 3 s
-is reported as busy. Nodes with different protocol versions log both versions once, and keep trying.
+is reported as busy. A node does not start beside a node whose release is too old.
 
 On Linux, the nodes of a host learn when the OS process of one of them has ended, and pass the news
 on to the other hosts. Each node then logs a line such as
@@ -106,7 +106,7 @@ network.
 
 The traffic stays on ZeroMQ in these cases:
 
-- The nodes run on macOS or Windows, or one of them runs an older release.
+- The nodes run on macOS or Windows.
 - They run as different users, or in different network namespaces, as most containers do.
 - The connection was made through a proxy.
 - The socket cannot be opened, for example because a program has too many open files. The node

@@ -154,7 +154,7 @@ class TableListing:
             LOG.warning("%s", self._apart_text(strangers))
         missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]
-        if late and not self.mesh.hidden:
+        if late and not (self.mesh.hidden or self.mesh.releases.conflict):
             LOG.warning("the start goes on after %g s: %s", seconds, self._apart_text(late))
         self.is_starting = False
 
@@ -282,7 +282,6 @@ class TableListing:
         self._dial_running()
         if self.mesh.hidden:
             return
-        self.mesh.membership.set_scripts(self.roster.scripts())
         problem = self._problem("cluster_apart")
         if overdue := self._apart.overdue(
             self._unconnected(), self.roster.read_at, clocks.monotonic()
@@ -341,6 +340,8 @@ class TableListing:
             return "it drains, and takes no new connections"
         connection = self.mesh.connections.get(row.name)
         failure = None if connection is None else connection.failure
+        if failure is None and row.name in self.mesh.turned_away:
+            return self.mesh.turned_away[row.name]
         if failure == "declined" or self.mesh.is_blocked(row.name):
             return KEPT_AWAY
         if failure == "one_way":

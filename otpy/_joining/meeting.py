@@ -84,7 +84,7 @@ class Meeting:
         for connection in awaited:
             self._dial(connection)
         self._missing = [connection.name for connection in awaited]
-        if not (awaited or self._may_find_more()):
+        if self._mesh.releases.conflict or not (awaited or self._may_find_more()):
             self._over.set()
             return
         self._waited += POLL_INTERVAL

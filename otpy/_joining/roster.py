@@ -125,10 +125,6 @@ class Roster:
             counts[row.host, row.script] += 1
         return sorted(rows, key=lambda row: (row.script, turns[row.name]))
 
-    def scripts(self) -> set[str]:
-        """Return the names of the visible nodes that are scripts rather than services."""
-        return {row.name for row in self.peers.values() if row.script and not row.hidden}
-
 
 class Apart:
     """Tracks how long each service has been unconnected, to report it after ``grace`` seconds."""

@@ -151,7 +151,7 @@ class ChildSpec(DataClass, frozen=True):
     modules: Modules | None = None
     significant: bool = False
     backoff: BackoffOption = None
-    __released_fields__: ClassVar[int] = 7  # otpy 0.2 and earlier get only these
+    __released_fields__: ClassVar[int] = 7  # the encoding by position has only these
 
     def __post_init__(self) -> None:
         if self.shutdown is not None:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import msgspec
 
 from otpy.terms.values import UNSET as UNSET
-from otpy.terms.values import Seconds, is_tuple, loads_old_pickles
+from otpy.terms.values import Seconds, is_tuple
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
@@ -100,7 +100,6 @@ class Stop(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
     reply: R_co = UNSET
 
 
-@loads_old_pickles
 class Ignore(enum.Enum):
     """The type of ``IGNORE``, which ``init`` returns to start no process."""
 

@@ -3,8 +3,8 @@
 | the file contains       | written by                        | the node is running while         |
 |-------------------------|-----------------------------------|-----------------------------------|
 | an entry and a newline  | a node that keeps the file locked | the file is locked                |
-| an entry                | an earlier release, or a node     | an OS process with its pid exists |
-|                         | whose file system has no locks    | that is not this one              |
+| an entry                | a node whose file system has no   | an OS process with its pid exists |
+|                         | locks                             | that is not this one              |
 
 The directory may disappear while nodes run: the end of the last login session removes the runtime
 directory, and a system may delete old files in the directory of temporary files. A node whose file
@@ -78,7 +78,7 @@ def outside_test_run(name: str) -> Entry | None:
 
 
 def _usual_paths() -> list[Path]:
-    """The directories of this user's nodes. The one that earlier releases use comes first.
+    """The directories of this user's nodes. The one in the runtime directory comes first.
 
     Login sessions have a runtime directory, which cron, ``su`` and system services do not know.
     Each node is therefore entered there and below the directory of temporary files. A service that

@@ -3,7 +3,7 @@
 A lease expires after seconds, but the transaction of a migration survives a cut or a pause. So the
 function also runs under a lock that lasts as long as a connection. The rules:
 
-- The lock is first taken in a term, because nodes of otpy 0.4 know only the election.
+- The lock is first taken in a term, so that only the leader has a connection for it.
 - It is released when the function has returned, or else when all code of the term has stopped. That
   may be after the node's own stop, so a plain thread keeps it, and no process owns the socket.
 - The thread polls, and opens no transaction. ``CREATE INDEX CONCURRENTLY`` would deadlock with a

@@ -11,8 +11,6 @@ that transaction. These rules keep the term alive:
 - A candidate reads the clock first, and then the extension. The elector ignores a renewal that is
   answered after the end of the term, so the candidate sees each extension that counts.
 - Each term has its own extension, so a former leader cannot overwrite that of its successor.
-- otpy 0.6 knows only the row, and may take it as soon as a long transaction ends. The leader is
-  waiting for the lock at that time, so it learns of this at once.
 
 Nothing can interrupt a wait for the disk, so a request that was given up may resume at any line,
 beside the candidate's later requests. These rules keep it from shortening their term:

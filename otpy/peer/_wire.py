@@ -20,7 +20,7 @@ import msgspec
 
 from otpy._system.shared_memory import unnamed_file
 from otpy._system.sockets import NO_SIGPIPE
-from otpy.distribution.codec import PLAIN, SIMPLE, DecodeError, Form, decoding, encode_apart, write
+from otpy.distribution.codec import PLAIN, SIMPLE, DecodeError, decoding, encode_apart, write
 from otpy.distribution.codec.format import read
 from otpy.peer._pickling import Find, Pickle, dump, imported, loaded, or_else, unpacked
 from otpy.runtime.signal_handlers import raise_if_from_handler
@@ -118,7 +118,7 @@ def pack(value: Any, what: str = "message") -> Packed:
         return Packed(write(value))
     if kind in SIMPLE or (kind is tuple and SIMPLE.issuperset(map(type_of, value))):
         try:  # the codec is faster for these, and does not copy long bytes
-            first, *parts = map(bytes, encode_apart(value, Form.MESSAGE))
+            first, *parts = map(bytes, encode_apart(value))
             return Packed(first, parts)
         except NotSendable as error:  # a str that is not valid Unicode
             raise_if_from_handler(error)

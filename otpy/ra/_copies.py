@@ -74,8 +74,8 @@ class Copies:
         if self.replicated.format == 1 and shares_objects(self.replicated.state):
             problem.report(
                 f"The state of the Raft cluster {self.cluster!r} holds one object in several "
-                "places. In the format of otpy 0.2, a restart makes separate objects of "
-                "it, so the members' states may come to differ. Upgrade and start all members"
+                "places. In format 1, a restart makes separate objects of it, so the members' "
+                "states may come to differ. Start all members, and the cluster gets format 2"
             )
         else:
             problem.clear()

@@ -37,8 +37,8 @@ OTHER_CODE = (
     "ignore a command that it does not know? It should raise. A new meaning needs a new version"
 )
 SPLIT_OBJECTS = (
-    ". Or the state held one object in two places while the cluster had the format of otpy 0.2, in "
-    "which each restart makes two objects of it"
+    ". Or the state held one object in two places while the cluster had format 1, in which each "
+    "restart makes two objects of it"
 )
 
 

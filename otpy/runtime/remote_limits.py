@@ -36,7 +36,7 @@ from otpy.terms.texts import shown
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
-LIMITS = "$mailbox_limits"  # the name to which these messages go, and the word in a hello
+LIMITS = "$mailbox_limits"  # the name to which these messages go
 HAS_LIMITS = "$has_limits"  # the word in the hello of a node that has had such a mailbox
 FIRST_BURST = 32  # messages to an address before it is known whether that has a limit
 MAX_ADDRESSES = 10_000  # without credit, that are remembered for one node
@@ -180,7 +180,7 @@ class RemoteLimits:
         if self.has_limits or options.overflow != "wait":
             return
         self.has_limits = True  # first, because ``began`` reads it when a peer has been added
-        peers = [peer for peer in list(self.node.peers) if self._understands(peer)]
+        peers = [*filter(self._is_otpy, list(self.node.peers))]
         self._unaware.update(peers)
         for peer in peers:
             self._notify(peer, "limits")
@@ -203,7 +203,7 @@ class RemoteLimits:
         """Give a node its first credit, because its first message has arrived."""
         session = self._session(peer)
         is_first = limit.overflow == "wait" and limit.remote.get((peer, address)) != session
-        if is_first and self._understands(peer):
+        if is_first and self._is_otpy(peer):
             self._grant(limit, peer, address, session, limit.size - limit.used)
 
     def _grant(self, limit: Limit, peer: str, address: Pid | At, session: int, count: int) -> None:
@@ -235,9 +235,10 @@ class RemoteLimits:
 
     def began(self, peer: str) -> None:
         """Exchange with a new peer whether there are limits."""
-        if self._understands(peer, HAS_LIMITS):
+        router = self.node.router
+        if router is not None and router.understands(peer, HAS_LIMITS):
             self._peer_has_limits(peer)
-        if self.has_limits and self._understands(peer):  # the hello may be older than the limit
+        if self.has_limits and self._is_otpy(peer):  # the hello may be older than the limit
             self._notify(peer, "limits")
 
     def forget(self, peer: str) -> None:
@@ -273,9 +274,9 @@ class RemoteLimits:
             case _:
                 pass  # a later release has sent it
 
-    def _understands(self, peer: str, word: str = LIMITS) -> bool:
+    def _is_otpy(self, peer: str) -> bool:
         router = self.node.router
-        return router is not None and router.understands(peer, word)
+        return router is not None and router.is_otpy(peer)
 
     def _notify(self, peer: str, what: str) -> None:
         pid = self.node.new_pid()

@@ -100,7 +100,7 @@ class Options:
     isolated: bool = False
     max_memory: int | None = None
     is_local: bool = True  # False if a supervisor of another node starts the tasks
-    __released_fields__: ClassVar[int] = 10  # otpy 0.2 and earlier have only these
+    __released_fields__: ClassVar[int] = 10  # the encoding by position has only these
 
     def __post_init__(self) -> None:
         check_function(self.called, self.fn)

@@ -20,7 +20,7 @@ from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import is_a, is_hashable, is_tuple, loads_old_pickles
+from otpy.terms.values import is_a, is_hashable, is_tuple
 from otpy.terms.values import same as equal
 
 PLAIN = frozenset((str, int, bytes, type(None), Pid, Ref))  # types that need no wrapper
@@ -30,7 +30,6 @@ Guard = Callable[..., Any]
 Matcher = Callable[[Any, Bound], bool]
 
 
-@loads_old_pickles
 class Anything(enum.Enum):
     """The type of ``ANY``."""
 

@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from typing import Annotated, Any, Final, Protocol, TypeGuard, TypeVar
 
 T = TypeVar("T")
-E = TypeVar("E", bound=enum.Enum)
 LARGEST_FLOAT = 1.7976931348623157e308  # the largest finite float
 INFINITE = float("inf")
 type_of: Callable[[object], Any] = type  # type checkers report ``type(value)`` as unknown
@@ -18,22 +17,6 @@ Pattern = Annotated[Any, "pattern"]  # its functions are called back, but its cl
 ByName = Annotated[T, "by name"]  # it is sent, and another process runs it
 
 
-def loads_old_pickles(kind: type[E]) -> type[E]:
-    """Let an enum of one member give that member when it is made without a value.
-
-    Pickles of earlier versions do that, because the class was a plain one then.
-    """
-    (member,) = kind
-
-    def new(cls: type[E], value: object = member.value) -> E:
-        return enum.Enum.__new__(cls, value)
-
-    changed: Any = kind
-    changed.__new__ = new
-    return kind
-
-
-@loads_old_pickles
 class Unset(enum.Enum):
     """The type of ``UNSET``, which stands for a part of a result that was left out."""
 

@@ -2,11 +2,7 @@
 
 import json
 import re
-import subprocess
-import sys
 from contextlib import nullcontext
-
-import pytest
 
 from otpy import Node
 from otpy.inspection.cluster import Cluster
@@ -16,7 +12,6 @@ from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import list_problems
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
-from tests.helpers.releases import unpack_for_tests
 
 LOG = logger("otpy.test")
 PROBLEM = (
@@ -43,30 +38,6 @@ def test_commands_take_the_words_of_a_script_from_windows(alone):
     alone.start("a")
     assert json.loads(alone.look("\ufeffls", "--json\r", "\r"))["items"]
     assert "node_ready" in alone.look("events", "NODE_READY\r", OTPY_NODE="\ufeffa@127.0.0.1\r\n")
-
-
-@pytest.mark.full_run
-def test_the_commands_of_the_last_release_show_a_problem_and_ours_see_its_nodes(alone, tmp_path):
-    home = tmp_path / "release"
-    home.mkdir()
-    unpack_for_tests(home, "otpy", commit="f66ed9f3")
-    alone.start("a")
-    alone.start("b", fresh=True, PYTHONPATH=str(home))
-    assert alone.eval("b", "hasattr(node, 'problems')") == "False"
-    alone.eval("a", f"{PROBLEM}.report('the store is down')")
-    for command, code, text in (
-        ("ls", 1, "! a: the store is down"),
-        ("events", 0, "problem_began"),
-    ):
-        done = subprocess.run(
-            [sys.executable, "-m", "otpy", command],
-            env=alone.environment | {"PYTHONPATH": str(home)},
-            cwd=home,
-            capture_output=True,
-            text=True,
-        )
-        assert (done.returncode, text in done.stdout) == (code, True), done
-    assert [one["state"] for one in alone.json("ls", code=1)["items"]] == ["ready", "ready"]
 
 
 def test_the_observer_does_not_say_that_all_is_well():

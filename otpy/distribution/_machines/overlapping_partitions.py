@@ -17,8 +17,7 @@ before that one reports it. So
   automatically (``distribution/_machines/dialing.py``), so it may be disconnected from other nodes
   by choice;
 - a script is ignored too, because it holds no names, and must not cost a service its sessions. It
-  reports nothing. A script of otpy 0.6 does report, so a node also ignores the reports of the
-  ``scripts`` that it knows. It reports them as reachable, so that peers of 0.6 see no broken pair;
+  reports nothing;
 - a deliberate disconnect does not make a broken pair, so it causes no further ones. The two nodes
   that cannot reach each other keep trying. Once they are connected, they report each other,
   and all nodes reconnect;
@@ -74,12 +73,10 @@ class OverlappingPartitions(msgspec.Struct):
     )  # disconnected by us
     # The broken pairs that the latest check tolerated, because Raft needs the peer's session.
     spared: list[Pair] = msgspec.field(default_factory=list[Pair])
-    # The nodes that are known to be scripts, whether they are connected or not.
-    scripts: set[str] = msgspec.field(default_factory=set[str])
 
     def reachable(self) -> list[str]:
-        """Return the nodes to report as reachable: connected nodes, excluded nodes and scripts."""
-        return sorted({*self.peers, *self.excluded, *self.scripts})
+        """Return the nodes to report as reachable: the connected and the excluded ones."""
+        return sorted({*self.peers, *self.excluded})
 
     # Events.
 
@@ -103,11 +100,6 @@ class OverlappingPartitions(msgspec.Struct):
             self.peers[peer].reachable = reachable
         return self._rejoin()
 
-    def on_scripts(self, names: set[str]) -> list[Reconnect]:
-        """Handle a change of the nodes that are known to be scripts."""
-        self.scripts = names
-        return self._rejoin()
-
     def _rejoin(self) -> list[Reconnect]:
         """Reconnect to each node that all peers which started before it report as reachable."""
         rejoined = [
@@ -117,7 +109,6 @@ class OverlappingPartitions(msgspec.Struct):
                 peer.incarnation < incarnation
                 and peer.reachable is not None
                 and name not in peer.reachable
-                and peer.incarnation.node not in self.scripts
                 for peer in self.peers.values()
             )
         ]
@@ -169,11 +160,7 @@ class OverlappingPartitions(msgspec.Struct):
     def _pairs(self) -> list[Pair]:
         """Return the broken pairs of peers, each with the peer that started first in front."""
         by_start = sorted(self.peers.items(), key=lambda item: item[1].incarnation)
-        reports = {
-            name: peer.reachable
-            for name, peer in by_start
-            if peer.reachable is not None and name not in self.scripts
-        }
+        reports = {name: peer.reachable for name, peer in by_start if peer.reachable is not None}
         distinct = {id(report): report for report in reports.values()}
         lacking = {
             key: [name for name in reports if name not in report]

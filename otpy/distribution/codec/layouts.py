@@ -119,8 +119,8 @@ def changes_of(kind: type) -> Changes:
 class Layout:
     """The fields of a class whose instances keep them as attributes, such as a dataclass."""
 
-    released = True  # whether otpy 0.1 and 0.2 read such classes
-    newer = False  # true if otpy 0.3 does not read them either
+    released = True  # whether version 1 of the encoding has such classes
+    newer = False  # true if their names are written with the prefix ``NEWER``
     can_be_blank = True  # whether an instance can exist before the values of its fields
 
     def __init__(
@@ -131,7 +131,7 @@ class Layout:
         self.defaults = defaults
         self.frozen = frozen
         self.changes = changes_of(kind)
-        # A class of otpy that has gained fields says how many of them released nodes know.
+        # A class of otpy that has gained fields says how many of them ``Form.RELEASED`` has.
         self.released_fields: int | None = getattr(kind, "__released_fields__", None)
         self.open = False  # true if an instance is refused where its attributes cannot go
         self.shapes: dict[tuple[bool, bool], bytes] = {}  # by the options of ``shape_of``

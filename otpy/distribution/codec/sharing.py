@@ -14,7 +14,7 @@ A tuple cannot be blank, and an instance that is hashed by its fields cannot be 
 Such *rigid* objects are made first, and the containers in them become blanks instead.
 
 A reader cannot drop a part of a cycle. So a value with both cycles and attributes is written twice,
-and a reader that fails on the ``WHOLE`` one takes the one without attributes, as otpy 0.3 does.
+and a reader that fails on the ``WHOLE`` one takes the one without attributes.
 """
 
 import enum
@@ -199,7 +199,8 @@ class _Sorting(Packing):
 
 def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
     inner = _Sorting(Form.KEY)
-    inner.shared, inner.is_latest = outer.shared, outer.is_latest
+    inner.shared = outer.shared
+    inner.is_sort_key = True
     Packing.put(inner, value, depth)  # the member itself may have a number
     return inner.get()
 
@@ -207,8 +208,8 @@ def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
 class GraphPacking(Packing):
     """Packs a value whose numbered objects a ``Search`` has found."""
 
-    def __init__(self, value: Any, search: Search, form: Form, attributes: bool) -> None:
-        super().__init__(form)
+    def __init__(self, value: Any, search: Search, attributes: bool) -> None:
+        super().__init__(Form.STORED)
         self.with_attributes, self.has_cycles = attributes, False
         self.rigid: dict[int, tuple[set[int], Any]] = {}  # by the id of an attribute's value
         self.fit: set[int] = set()  # ids of numbered objects whose fields can all be packed
@@ -233,7 +234,7 @@ class GraphPacking(Packing):
 
     def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
         """Append an attribute, after a trial with all the objects that its fields lead to."""
-        trial = GraphPacking((name, value), self.search, self.form, False)
+        trial = GraphPacking((name, value), self.search, False)
         trial.holds.append([])
         for one in trial.objects:  # the list grows meanwhile
             if id(one) not in self.fit:
@@ -353,14 +354,14 @@ def post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) -
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(value: Any, form: Form = Form.STORED) -> bytes:
+def pack_shared(value: Any) -> bytes:
     """The bytes of a value with its shared objects. Raises what ``Packing.put`` raises."""
-    search = Search(value, immutable=True, attributes=form is Form.STORED)
+    search = Search(value, immutable=True, attributes=True)
     if not search.numbered:
-        tree = Packing(form)
+        tree = Packing(Form.STORED)
         tree.put(value)
         return tree.get()
-    packing = GraphPacking(value, search, form, True)
+    packing = GraphPacking(value, search, True)
     try:
         whole = packing.graph()
     except Unfit as error:
@@ -369,5 +370,5 @@ def pack_shared(value: Any, form: Form = Form.STORED) -> bytes:
         LOG.warning("a value with a cycle is stored with its fields only: %s", error)
         whole = b""
     if packing.has_attributes and packing.has_cycles:
-        return GraphPacking(value, Search(value, immutable=True), form, False).graph(whole)
+        return GraphPacking(value, Search(value, immutable=True), False).graph(whole)
     return whole

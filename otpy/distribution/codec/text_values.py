@@ -13,10 +13,7 @@ from otpy.terms.texts import shown
 
 
 def _offset(value: datetime | dt.time) -> list[Any]:
-    """The fields that follow a time's ISO text: its ``fold``, and the key or name of its zone.
-
-    Nodes of the first release ignore them and read the time with its UTC offset only.
-    """
+    """The fields that follow a time's ISO text: its ``fold``, and the key or name of its zone."""
     zone: Any = value.tzinfo
     plain: list[Any] = [value.fold] if value.fold else []
     if zone is None:

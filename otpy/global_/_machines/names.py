@@ -483,10 +483,7 @@ class Names(msgspec.Struct):
                 assert_never(message)
 
     def _synced(self, sender: str, claims: Iterable[SyncedClaim]) -> Effects:
-        """Take over all claims of a node; what it sent before belongs to an earlier session.
-
-        A name server of the first release may send this after the next session has come up.
-        """
+        """Take over all claims of a node; what it sent before belongs to an earlier session."""
         effects = self._forget_peer(sender, claims)
         for name, pid, resolver in claims:
             self._put(name, pid, resolver)

@@ -39,6 +39,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_process, shown_reason
 from otpy.terms.errors import (
     BadArgument,
+    NodeError,
     OtpyError,
     ProcessExit,
     WeakCookie,
@@ -300,6 +301,10 @@ class Program(Host):
                     return self._failed(what)
                 case _:
                     code = self._stop()
+                    if self.node is not None and isinstance(self.node.stopping.reason, NodeError):
+                        return self._say(
+                            ENDED, f"the node has stopped: {self.node.stopping.reason}"
+                        )
                     if is_shutdown(what) and not self.causes.gave_up:
                         return code
                     why = self.causes.text or one_line(shown_reason(what))

@@ -48,15 +48,6 @@ def test_a_pair_that_stays_broken_costs_the_later_one_its_session() -> None:
     assert machine.reachable() == ["1", "2", "3"]
 
 
-def test_a_node_returns_when_the_peer_that_it_cannot_reach_turns_out_to_be_a_script() -> None:
-    machine = between("1", "2")
-    machine.on_report("1", [])
-    machine.on_report("2", [])
-    machine.check(0.0, {})
-    assert machine.check(1.0, {"1": 1.0, "2": 1.0}) == [Disconnect("2", "1")]
-    assert machine.on_scripts({"1"}) == [Reconnect("2")]
-
-
 @pytest.mark.parametrize(("deaf", "late"), [("2", "3"), ("3", "2")])
 def test_without_a_sign_of_life_from_both_nobody_is_parted_with(deaf: str, late: str) -> None:
     machine = between("1", "2", "3")
