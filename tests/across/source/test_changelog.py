@@ -31,7 +31,7 @@ def test_the_commit_in_the_newest_heading_is_the_one_that_was_released():
 
 def test_the_earlier_headings_name_the_commits_that_the_tests_use():
     commits = [heading.partition(" ")[2] for heading in reversed(EARLIER)]
-    assert commits == [f"(commit {commit})" for commit in RELEASES]
+    assert commits == [f"(commit {commit})" for commit in RELEASES.values()]
 
 
 def test_the_dependency_line_names_the_latest_release_as_the_changelog_does():

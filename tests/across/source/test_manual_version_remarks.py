@@ -6,18 +6,8 @@ import pytest
 
 from tests.helpers.paths import DOCS, ROOT
 
-ABOUT_VERSIONS = (
-    "stability",
-    "architecture",
-    "tests",
-    "benchmarks",
-    "releasing",
-    "internals",
-)
+ABOUT_VERSIONS = ("benchmarks",)
 GUIDES = [page for page in sorted((DOCS).rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
-# The reference brings the docstrings and the help of the commands into this list. Some problems
-# report a node of another version, and must name it.
-GUIDES.remove(ROOT / "docs/reference/problems.md")
 # "An older release" alone is allowed, because it usually means one of the user's own program.
 REMARK = re.compile(
     r"\b(?:otpy|versions?|releases?|since|before|until|as in|nodes? of) 0\.[1-9]\b"
@@ -25,7 +15,6 @@ REMARK = re.compile(
     r"|\b(?:earlier|older|previous) (?:(?:versions?|releases?) of )?otpy\b",
     re.IGNORECASE,
 )
-LIMIT_OF_THE_FENCE = "A successor that runs otpy 0.6"  # it has to stand beside the promise
 
 
 def remarks(text):
@@ -41,5 +30,4 @@ def test_a_version_is_told_from_a_duration():
 
 @pytest.mark.parametrize("page", [ROOT / "README.md", *GUIDES], ids=lambda page: page.name)
 def test_a_guide_has_no_remark_on_other_versions(page):
-    text = page.read_text().replace(LIMIT_OF_THE_FENCE, "")
-    assert remarks(text) == []
+    assert remarks(page.read_text()) == []
