@@ -1,7 +1,6 @@
 """The kinds of one-time warnings, from which ``docs/reference/warnings.md`` is generated.
 
-No running program imports this module. Users filter their logs by these names, so a name that has
-been released must not change.
+Users filter their logs by these names, so a name that has been released must not change.
 """
 
 from typing import NamedTuple
