@@ -191,9 +191,8 @@ def start_link(
     Most programs give ``horde.child_spec`` to a supervisor instead. That function takes the same
     options, and explains them.
 
-    Raises ``BadArgument``, ``BadFlags`` or ``NotAName`` for a wrong option, ``AlreadyStarted`` if
-    the name is taken on this node, and ``StartError`` if a connected node runs an incompatible
-    horde. In a coroutine it raises ``WouldBlockLoop``.
+    Raises ``BadArgument``, ``BadFlags`` or ``NotAName`` for a wrong option, and ``AlreadyStarted``
+    if the name is taken on this node. In a coroutine it raises ``WouldBlockLoop``.
     """
     max_seconds = in_seconds(max_seconds)
     takeover_after = in_seconds(takeover_after)

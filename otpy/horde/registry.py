@@ -148,9 +148,9 @@ def start_link(
     ``keys`` and ``members`` accept only their default values. They exist for code that was written
     for Elixir's ``Horde.Registry.start_link/1``.
 
-    Raises ``BadArgument``, ``NotAName`` or ``NotSendable`` for a wrong option, ``AlreadyStarted``
-    if the name is taken on this node, and ``StartError`` if a connected node runs an incompatible
-    registry. In a coroutine it raises ``WouldBlockLoop``.
+    Raises ``BadArgument``, ``NotAName`` or ``NotSendable`` for a wrong option, and
+    ``AlreadyStarted`` if the name is taken on this node. In a coroutine it raises
+    ``WouldBlockLoop``.
     """
     current_for_blocking("horde.registry.start_link")
     check_members(members)

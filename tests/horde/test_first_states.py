@@ -365,7 +365,7 @@ def test_work_that_init_begins_still_changes_the_state(carts, cls):
     assert add("ann", "tea", cls) == ["gift", "tea"]
 
 
-# An ``init`` that calls ``handed_over`` may give its state away, as programs for otpy 0.6 do.
+# An ``init`` that calls ``handed_over`` may give its state away.
 
 LIVE = {}
 THREADS = []

@@ -190,7 +190,7 @@ def test_no_request_waits_for_a_new_node_that_dies_before_it_has_shards(joining)
 
 
 def test_a_new_node_keeps_the_requests_of_a_node_that_takes_it_for_an_owner(large, monkeypatch):
-    """A node of otpy 0.6 does that. The two must not send a request back and forth."""
+    """The two must not send a request back and forth."""
     monkeypatch.setattr(Exchange, "newcomers", lambda exchange: set())
     with monkeypatch.context() as patch:
         patch.setattr(StoreReplica, "send_large_answers", lambda replica: None)
@@ -208,7 +208,7 @@ def test_a_new_node_gets_the_keys_of_a_node_that_stops_meanwhile(joining, caplog
 
 
 def test_a_new_node_that_claims_its_shards_at_once_gets_them(shop, monkeypatch):
-    """A node of otpy 0.6 does that, and would not grant those shards to anybody else."""
+    """It would not grant those shards to anybody else."""
     s = shop(hosts="a")
     enlarge_map(s.sim)
     never = property(lambda exchange: False, lambda exchange, value: None)

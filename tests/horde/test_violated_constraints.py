@@ -56,7 +56,7 @@ def losses(caplog):
     return [line for line in errors(caplog) if "loses a state" in line]
 
 
-# Programs that rely on the retries, as in otpy 0.5.
+# Programs that rely on the retries.
 
 
 @each_kind

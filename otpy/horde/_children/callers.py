@@ -57,7 +57,7 @@ class Callers:
         if self.new.pop(key, None) is None:
             self.children.terminate(key)
 
-    def add_new(self, objection: Callable[[Key], Any]) -> list[Key]:
+    def add_new(self, may_add: Callable[[Key], bool]) -> list[Key]:
         """Add the requested children, and return their keys.
 
         Nothing is added until this node has received the existing children from its peers.
@@ -71,8 +71,8 @@ class Callers:
             owner = member.first_owner(request.spec, able)
             if not member.liveness.has_quorum():
                 reply(request.caller, (False, "quorum_not_met"))
-            elif (why := objection(key)) is not None:
-                reply(request.caller, (False, why))
+            elif not may_add(key):
+                reply(request.caller, (False, "already_present"))
             elif owner is None:
                 why = "no_alive_nodes" if request.node is None else "not_a_member"
                 reply(request.caller, (False, why))

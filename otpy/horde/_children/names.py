@@ -1,19 +1,14 @@
 """Keeps the names in the entries of running children in step with the registries.
 
 An entry lists the names that its child registered during its start, and these stay reserved while
-the child moves or restarts. If a running child unregisters a name, the entry must be updated. An
-entry that remains from otpy 0.2 lists no names, so each node looks them up in its own registries.
+the child moves or restarts. If a running child unregisters a name, the entry must be updated.
 """
 
-from collections.abc import Iterable
-
 from otpy.crdt._machines.replicated_map import Key
-from otpy.horde._children._machines.entries import claim
 from otpy.horde._children._machines.supervisor import Children
 from otpy.horde._children.local_child import LocalChild
 from otpy.horde._registry.server import Registries
 from otpy.runtime.node import Node
-from otpy.terms.pid import Pid
 
 
 class ChildNames:
@@ -28,22 +23,6 @@ class ChildNames:
         self.registries = node.own(Registries)
         self.unregistered = 0  # how many names had been unregistered at the last check
         self.suspects: dict[Key, None] = {}  # children that were missing a name at the last check
-
-    def learn(self, keys: Iterable[Key]) -> None:
-        """Look up the registered names of any of these children whose entry is from otpy 0.2."""
-        children = self.children
-        for key in keys:
-            pid = children.last_pid.get(key)
-            if pid is not None and children.lacks_facts(key) and (names := self._held_by(pid)):
-                children.learn_names(key, names)
-
-    def _held_by(self, pid: Pid) -> tuple[bytes, ...]:
-        names: list[bytes] = []
-        for name, registry in list(self.registries.by_name.items()):
-            with registry.replica.lock:
-                keys = registry.names.keys_of(pid)
-            names += [claim(name, key) for key in keys]
-        return tuple(names)
 
     def check(self, local_children: dict[Key, LocalChild]) -> None:
         """Remove from the entries any name that was missing at two consecutive checks.

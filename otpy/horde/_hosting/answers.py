@@ -177,7 +177,7 @@ class Answers:
             if server not in horde.members():
                 return f"the node {server.node}, where it may be running, is out of reach"
             if horde.replica.exchange.is_catching_up:
-                # A node of otpy 0.6 takes this node for the owner, and would send the askers back.
+                # Another new node may take this one for the owner, and would send the askers back.
                 return f"the node {self.node.name} is still joining the horde"
             self.askers.answer(identity, ("ask", server, [*directory.servers]))
         elif is_resting:

@@ -2,7 +2,7 @@
 
 The prover writes a row with a random key, asks the other node to list it, and removes the row. So a
 copy of the database fails the proof. The other node gets the same query as for
-``horde.stored_keys``, because even otpy 0.4 answers that query.
+``horde.stored_keys``.
 """
 
 from collections.abc import Callable

@@ -5,9 +5,8 @@ shards, and restarts the keys of lost nodes.
 
 A member can start keys only once it has the replicated map, which takes seconds to arrive in a
 large horde. So a new member claims no shards until it has caught up, and the others go on owning
-its shards until its first claim arrives. A node of otpy 0.6 claims at once, and expects the same of
-others. Requests then wait for the map, but no key runs twice, because the directory's rules hold
-even while the members disagree about the owners.
+its shards until its first claim arrives. No key runs twice meanwhile, because the directory's rules
+hold even while the members disagree about the owners.
 """
 
 from itertools import islice
@@ -134,7 +133,7 @@ class Shards:
         return others
 
     def sweep_timer_records(self) -> None:
-        """Remove the ``TIMED`` records of ended keys. A node of otpy 0.5 leaves them behind."""
+        """Remove the ``TIMED`` records that ended keys have left behind."""
         for identity in self.records.next_timed(SWEPT_AT_ONCE):
             if identity not in self.records.active and self.may_add(identity):
                 self.records.clear_timed(identity)

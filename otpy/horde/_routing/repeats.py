@@ -1,7 +1,7 @@
 """Requests with an id, which a durable server handles only once, and the sender's retries.
 
 Such a request is sent as a call of a method that no class has. A server that is not saved in the
-horde's table, or that runs on otpy 0.4, therefore refuses it with ``NotHandled``.
+horde's table therefore refuses it with ``NotHandled``.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,6 @@ from otpy.terms.values import is_tuple, same
 OWNER = "$horde"  # marks requests that otpy's loop handles, rather than the user's class
 ONCE_ONLY = "$once"
 TASK_COMMAND = "$task"
-# A separate request, because otpy 0.5 would treat an unknown ``TASK_COMMAND`` as a retry.
 FAIL_TASK = "$fail_task"
 BRING_FORWARD = "$bring_forward"  # makes an alarm or task due; see ``_api/frozen_dates.py``
 TOLD = "$told"  # the first element of the answer to ``horde.tell``; the saved reply follows

@@ -2,7 +2,7 @@
 
 Each step of ``horde.watch`` is one call, which the server answers once it has something new to
 show. Like the requests of ``repeats.py``, the call names a method that no class has. A server that
-is not saved in the horde's table, or that runs on otpy 0.5, therefore refuses the call.
+is not saved in the horde's table therefore refuses the call.
 """
 
 from typing import NamedTuple

@@ -79,12 +79,13 @@ class CallbackStore(Store):
 
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
         was_alone = self.liveness.is_whole_since(self.known_at)
-        # The constants True and None fill fields that nodes of otpy 0.4 still read.
+        # True and None fill unused places, because ``resume`` on any node reads by position.
         return ((*known, True, was_alone, None, [*earlier]),)
 
     def resume(self, knowledge: tuple[Any, ...]) -> Resumed | None:
         if knowledge[0] is None:
             return None
+        # The map may still hold a shorter hand-off that a node has left before an upgrade.
         version, attempts, _, was_alone, _, earlier = [*knowledge[0], None, None, None][:6]
         self.known = Known(version, tuple(attempts or ()))
         if was_alone:

@@ -1,8 +1,8 @@
 """The format of the column ``state``: an encoded state, alone or with saved tasks and receipts.
 
-The form with tasks and receipts is a tuple that begins with a name that no program defines, so otpy
-0.4 refuses the row. In this form the tuple also holds the user's alarm, because the column
-``alarm`` then has the server's next wake-up of any kind.
+The form with tasks and receipts is a tuple that begins with a name that no program defines, so it
+cannot be mistaken for a state. In this form the tuple also holds the user's alarm, because the
+column ``alarm`` then has the server's next wake-up of any kind.
 """
 
 from collections.abc import Callable

@@ -3,8 +3,8 @@
 Every script is called ``__main__``, so a row that uses this name must also say which file it means.
 A mark is a digest of a name by which a file can be imported. The tag of such a row has the form
 ``VERSION-OWNER-WRITER``. ``OWNER`` has the marks of the file that defines the server's class, and
-``WRITER`` has the marks of the script to which ``__main__`` refers inside the state. otpy 0.4 only
-compares whole tags, and writes no marks.
+``WRITER`` has the marks of the script to which ``__main__`` refers inside the state. Rows that
+otpy 0.4 has saved have no marks.
 """
 
 import os

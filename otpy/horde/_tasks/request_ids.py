@@ -40,8 +40,7 @@ def call_with_id(
         if isinstance(error, NotHandled) and is_refused_kind(error):
             raise BadArgument(
                 "request_id= needs a server that is saved before each reply: a horde with store= "
-                "and without save_interval, a class without save_state, and otpy 0.5 on all its "
-                "nodes"
+                "and without save_interval, and a class without save_state"
             ) from None
         with_request(error, ("horde", "call", (horde, child, request, timeout)))
         raise

@@ -61,7 +61,7 @@ TIMEOUT = 30.0  # seconds to wait for the receiver's answer to one request
 # The reasons which prove that the receiver has not handled a request.
 REFUSALS = ("unknown_request", DELETING, OUT_OF_ORDER)
 NODE_LOST = "the node of its receiver was lost before the answer"
-NO_IDS = "its receiver needs otpy 0.5, and a horde with store= and without save_interval"
+NO_IDS = "its receiver needs a horde with store= and without save_interval"
 
 
 class Telling:

@@ -55,6 +55,15 @@ def test_only_the_oldest_supervisor_takes_over_even_while_it_is_briefly_out_of_r
     assert (start.entry.is_new, start.entry.facts.moved) == (False, ("c", "node_lost"))
 
 
+@pytest.mark.parametrize(("owner", "state"), [(C, "running"), (None, "free")])
+def test_an_entry_that_has_stayed_in_the_map_without_facts_is_taken_over(owner, state):
+    a, _, c = horde()
+    c.map.put("y", (b"y", 0, owner, state, None, b"tea", ()))
+    share(a, c)
+    (start,) = compare(a, [A], [B, C], key="y")
+    assert (start.entry.is_new, start.entry.data) == (False, b"tea")
+
+
 @pytest.mark.parametrize(
     ("leaves", "data", "expected"),
     [(False, None, [Start]), (True, None, [HandOffDropped, Start]), (True, b"tea", [Start])],
@@ -267,13 +276,7 @@ def test_an_entry_with_one_bad_field_is_no_entry(field, value):
 
 
 @pytest.mark.parametrize(
-    ("epoch", "state", "known", "facts"),
-    [
-        (0, "assigned", None, Facts(0.0, False)),
-        (1, "assigned", None, Facts(0.0, True)),
-        (0, "running", None, Facts(0.0, True)),
-        (0, "assigned", Facts(1.0, True, (b"name",), "no disk"), Facts(1.0, True, (b"name",))),
-    ],
+    ("epoch", "state", "ran"), [(0, "assigned", False), (1, "assigned", True), (0, "running", True)]
 )
-def test_an_entry_without_facts_keeps_those_that_are_known(epoch, state, known, facts):
-    assert read((b"x", epoch, A, state, None, None, ()), known).facts == facts
+def test_an_entry_without_facts_shows_whether_its_child_has_run(epoch, state, ran):
+    assert read((b"x", epoch, A, state, None, None, ())).facts == Facts(ran=ran)

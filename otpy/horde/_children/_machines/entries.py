@@ -10,9 +10,8 @@
 | ended    | the child does not run, and will not run again                     | yes   |
 
 An entry is sent as a tuple. Its first ``ENTRY_FIELDS`` fields are followed by the child
-specification with field names (``specs.py``) and by the ``Facts``. An entry that a node of otpy 0.2
-has written or forwarded lacks those two, and may outlive that node by any number of rolling
-deploys.
+specification with field names (``specs.py``) and by the ``Facts``. An entry that otpy 0.2 has
+written lacks those two, and can stay in the map through any number of rolling deploys.
 """
 
 from collections.abc import Iterable
@@ -38,18 +37,18 @@ SCORE_BITS = 8
 
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The fields of an entry that otpy 0.2 does not have."""
+    """The further fields of an entry, which are encoded together so that more can be added."""
 
-    __released_fields__: ClassVar[int] = 6  # the number of fields that otpy 0.7 and earlier know
+    __released_fields__: ClassVar[int] = 6  # the fields that an encoding by position has
 
-    born: float = 0.0  # when the child was added, in seconds since 1970; 0 if otpy 0.2 added it
+    born: float = 0.0  # when the child was added, in seconds since 1970; 0 if that is unknown
     ran: bool = False  # True once the child has started, or may have started on a lost node
     names: tuple[bytes, ...] = ()  # the child's names in registries, as digests from ``claim``
     failure: str | None = None  # why the child is not running although it has an owner
     kept: bytes | None = None  # the handed-off state of a child that has failed too often
     # The node that the child has left and the reason, until the child starts again.
     moved: tuple[str, str] | None = None
-    # For a key that moves, the seconds without a request before it stopped. otpy 0.7 ignores this.
+    # For a key that moves, the seconds without a request before it stopped.
     idle_for: float = 0.0
 
 
@@ -109,16 +108,8 @@ def written(entry: Entry, named: bytes | None) -> tuple[Any, ...]:
     return (*msgspec.structs.astuple(entry)[:ENTRY_FIELDS], named, _encode(entry.facts))
 
 
-def has_facts(value: Any) -> bool:
-    """Return whether an entry's tuple includes the ``Facts``, which otpy 0.2 drops."""
-    return len(value) > ENTRY_FIELDS + 1
-
-
-def read(value: Any, known: Facts | None = None) -> Entry | None:
-    """Decode a tuple from the replicated map, or return None if it is not a valid entry.
-
-    ``known`` has the facts of the child's previous entry, which are used if the tuple has none.
-    """
+def read(value: Any) -> Entry | None:
+    """Decode a tuple from the replicated map, or return None if it is not a valid entry."""
     if not is_tuple(value):
         return None
     try:
@@ -135,12 +126,10 @@ def read(value: Any, known: Facts | None = None) -> Entry | None:
         )
         if not good:
             return None
-        if has_facts(value):
+        if len(value) > ENTRY_FIELDS + 1:
             facts = _decode(value[ENTRY_FIELDS + 1])
         else:
-            before = known or Facts()
-            ran = before.ran or entry.state != "assigned" or entry.epoch > 0
-            facts = Facts(before.born, ran, before.names)
+            facts = Facts(ran=entry.state != "assigned" or entry.epoch > 0)
     except (TypeError, msgspec.MsgspecError):
         return None
     return msgspec.structs.replace(entry, facts=facts)

@@ -25,7 +25,6 @@ from otpy.horde._children._machines.entries import (
     FINAL,
     STATES,
     Entry,
-    has_facts,
     read,
     score,
     written,
@@ -62,8 +61,7 @@ class EntryIndex:
         # For each name, the children that have taken it.
         self.claims: dict[bytes, tuple[Key, ...]] = {}
         self.failing: Keys = {}
-        # What each supervisor has announced: its ``max_children``, True if it is stopping, or False
-        # if it runs otpy 0.2.
+        # What each supervisor has announced: its ``max_children``, or True if it is stopping.
         self.joined: dict[Pid, Any] = {}
         self.leaving: dict[Pid, None] = {}
         self.listed: tuple[str, ...] | None = None  # the nodes that may have children; None for all
@@ -144,15 +142,6 @@ class EntryIndex:
                 return key
         return None
 
-    def lacks_facts(self, key: Key) -> bool:
-        """Return whether the entry of a child comes from a node of otpy 0.2."""
-        return not has_facts(self.entries[key][0].value)
-
-    def learn_names(self, key: Key, names: tuple[bytes, ...]) -> None:
-        """Record the registered names of a child whose entry, from otpy 0.2, does not list them."""
-        version, entry = self.entries[key]
-        self._set(key, (version, replace(entry, facts=replace(entry.facts, names=names))))
-
     # Applying changes of the replicated map.
 
     def changed(self, keys: Iterable[Key]) -> None:
@@ -178,11 +167,7 @@ class EntryIndex:
             self.leaving.pop(pid, None)
 
     def _read(self, key: Key) -> None:
-        old = self.entry(key)
-        known = None if old is None else old.facts
-        found = [
-            (one, entry) for one in self.map.versions(key) if (entry := read(one.value, known))
-        ]
+        found = [(one, entry) for one in self.map.versions(key) if (entry := read(one.value))]
         if not found:
             self._remove(key)
             return

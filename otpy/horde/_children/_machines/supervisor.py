@@ -385,7 +385,7 @@ class Children(EntryIndex):
             return False
         for one in self.candidates(entry, view.able):
             if one.node == node:
-                self._assign(key, self._with_origin(key, entry), one)
+                self._assign(key, entry, one)
                 return True
         return False
 
@@ -469,10 +469,7 @@ class Children(EntryIndex):
 
     def _view(self, members: Iterable[Pid], gone: Gone) -> View:
         present = list(members)
-        # Leave out supervisors of otpy 0.2, whose value is False. They are not members, so no node
-        # may wait for them to choose an owner.
-        joined = [one for one, room in self.joined.items() if room is not False]
-        away = [one for one in joined if one not in present and not gone(one)]
+        away = [one for one in self.joined if one not in present and not gone(one)]
         return View(self.able(present), self.able([*present, *away]), gone)
 
     def _decides(self, key: Key, entry: Entry, view: View) -> bool:
@@ -480,16 +477,9 @@ class Children(EntryIndex):
         known = [one for one in view.known if one not in entry.declined]
         author = self.entries[key][0].replica
         asks = self.distribution == "function" and author in entry.declined
-        if entry.owner is None and not (asks or self.lacks_facts(key) or view.gone(author)):
+        if entry.owner is None and not (asks or view.gone(author)):
             return author == self.me
         return self.me == min(known, default=None)
-
-    def _with_origin(self, key: Key, entry: Entry) -> Entry:
-        """Return an ownerless entry with ``facts.moved`` filled in, which otpy 0.2 does not set."""
-        author = self.entries[key][0].replica
-        if entry.facts.moved is not None or not self.lacks_facts(key) or author in entry.declined:
-            return entry
-        return replace(entry, facts=replace(entry.facts, moved=(author.node, "stopped")))
 
     def _place(self, key: Key, entry: Entry, view: View, effects: list[Effect]) -> Pid | None:
         """Find an owner for a child that has none, or whose owner is lost.
@@ -502,9 +492,7 @@ class Children(EntryIndex):
         if entry.state == "ending":
             self._end(key, entry, entry.epoch + 1)
             return None
-        if lost is None:
-            entry = self._with_origin(key, entry)
-        else:
+        if lost is not None:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
                 effects.append(
                     HandOffDropped(key, f"{lost.node} ended before handing the state over")

@@ -7,8 +7,7 @@
   return.
 - A *timed* key is one that a timer of its own keeps running past its ``idle_timeout``. Its next
   node needs to know this for rule 3 of ``failed_starts.py``. A key with an entry has this record,
-  too. The record is separate because otpy 0.5 passes unknown records on, but would misread a new
-  value in an active record.
+  too.
 """
 
 from collections import Counter, OrderedDict
@@ -43,7 +42,7 @@ class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_unsaved: bool  # True if ``data`` has changes that are not in the store
     origin: tuple[str, str] | None
     held_by: str | None = None  # the node that stopped the key for lack of a quorum
-    idle_for: float = 0.0  # seconds without a request before it stopped; otpy 0.7 ignores this
+    idle_for: float = 0.0  # seconds without a request before it stopped
 
 
 _encode = msgspec.msgpack.Encoder().encode

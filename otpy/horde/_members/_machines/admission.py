@@ -6,7 +6,7 @@ the other.
 1. A server is admitted when the first attempt is over. If the attempt was inconclusive, as in an
    outage, the server is admitted anyway, because unsaved changes may have to move there.
 2. If either side finds that the databases differ, the two do not join, or they separate. One
-   verdict is enough, so this works even if the other side runs otpy 0.4 or cannot write.
+   verdict is enough, so this works even if the other side cannot write.
 3. Only a later proof by the same side revokes that verdict. An outage or a network split does not.
 """
 

@@ -44,8 +44,7 @@ PAUSES = Doubling(0.05, 2.0)  # seconds between two attempts to locate a process
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
 CAST_TIMEOUT = 300.0  # seconds after which a cast is dropped if its server has no process
 REMINDER_INTERVAL = 0.25  # seconds between reminders to a silent process that callers are waiting
-# A reminder is sent as a cast whose ``previous`` is this number. No real cast has the number, so
-# otpy 0.5 ignores reminders.
+# A reminder is sent as a cast whose ``previous`` is this number, which no real cast has.
 REMINDER = -1
 # If the waiting requests differ on whether to start the server, the first value in this order wins.
 START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)

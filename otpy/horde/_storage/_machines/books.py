@@ -41,7 +41,7 @@ class Task(Struct, frozen=True, array_like=True):
     # How often the task has failed for good. The count is part of ``request_id``, so that the
     # receiver handles a retry as a new request instead of repeating the saved failure.
     refusals: int = 0
-    # A node of otpy 0.5 ignores the following fields, and drops them when it saves the row.
+    # Rows that otpy 0.5 has saved lack the following fields.
     frames: str | None = None  # the end of the traceback of the task's final failure
     # True while it is certain that the receiver has not handled the saved request.
     is_unhandled: bool = False
