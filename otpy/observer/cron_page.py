@@ -1,7 +1,7 @@
 """The data of the page about cron.
 
 The ledger knows an entry's runs on all nodes, so of the nodes with the same crontab only one is
-asked. A node of an earlier version, or one whose ledger is away, only lists its entries.
+asked. If that node cannot read the ledger, the nodes only list their entries.
 """
 
 from collections.abc import Mapping
@@ -21,13 +21,10 @@ def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
     """Return the entries with their health and their last runs, or only the one named ``of``."""
     match, of = query.get("match", ""), query.get("of", "")
     groups: dict[tuple[str, str], list[Data]] = {}
-    listing: list[str] = []  # the nodes that can only list their entries
     failed: list[Data] = []
     for one in poller.ask("crons"):
         node = one["node"]
-        if one["error"] == "unknown_question":
-            listing.append(node)
-        elif one["error"]:
+        if one["error"] not in (None, "unknown_question"):  # which means that it runs no cron
             failed.append({"node": node, "error": one["error"]})
         for item in one.get("items", ()):
             groups.setdefault((item["ledger"], item["crontab"]), []).append({**item, "node": node})
@@ -37,6 +34,7 @@ def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
         key: begin(partial(ask, [one["node"]], cron=one["cron"])) for key, one in chosen.items()
     }
     items: dict[tuple[str, str], Data] = {}
+    listing: list[str] = []  # the nodes that can only list their entries
     has_more = False
     for key, answers in asked.items():
         (answer,), nodes = answers.result(), [one["node"] for one in groups[key]]

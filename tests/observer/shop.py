@@ -94,9 +94,9 @@ def forbid(question):
     answers.QUESTIONS.pop(question)
 
 
-def forget_cron_questions():
-    """Make this node answer about cron as a released one does."""
-    current().node.own(Subjects).questions.clear()
+def fail_to_read_cron_runs():
+    """Make this node answer about the runs of cron as it does while its ledger is away."""
+    current().node.own(Subjects).questions["cron"] = lambda node: {"error": "the ledger is away"}
 
 
 def count_questions():

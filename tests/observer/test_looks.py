@@ -317,9 +317,9 @@ def test_looks_that_nobody_closes_leave_the_cluster_on_their_own_thread(two):
 
 def test_the_cron_page_lists_the_entries_of_nodes_that_cannot_read_their_runs(observe, own):
     for node in ("a", "b"):
-        own.call(node, shop.forget_cron_questions)
+        own.call(node, shop.fail_to_read_cron_runs)
     observer = observe(own)
     observer.enter()
     page = observer.until("cron", lambda page: page["items"])["page"]
     assert [(one["name"], one["health"]) for one in page["items"]] == [("report", "unknown")]
-    assert page["failed"] == []
+    assert {one["error"] for one in page["failed"]} == {"the ledger is away"}

@@ -1,4 +1,4 @@
-"""``otpy ls`` and the observer show a lasting problem, also across versions."""
+"""``otpy ls`` and the observer show a lasting problem."""
 
 import json
 import re

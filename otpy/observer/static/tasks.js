@@ -98,7 +98,7 @@ function taskPage(one, may, now) {
     may && one.is_troubled && taskButtons([one.id], `${one.name} of ${shortKey(one.key_label)}`),
     figures([["State", state(one)], ["Key", key(one)], ["Horde", one.horde], ["Attempts", number(one.attempts)], ["Next attempt", next(one, now)]]),
     title("Arguments"),
-    one.arguments?.length ? text(one.arguments.join("\n")) : soft(one.arguments ? "It has none." : "They are unknown, because the task has just ended or its nodes run otpy 0.5."),
+    one.arguments?.length ? text(one.arguments.join("\n")) : soft(one.arguments ? "It has none." : "They are unknown, because the task has just ended."),
     one.last_error && [title("Last error"), text(one.last_error)],
     one.frames && [title("Last frames"), text(one.frames)],
     one.state === "stuck" && h("p", { class: "soft" }, "To end this task through its on_error, run ", h("code", {}, `otpy tasks --fail ${one.id}`), "."),

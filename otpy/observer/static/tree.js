@@ -15,7 +15,7 @@ export const trees = (page) => h("div", { class: "sheet" }, page.items.length ==
 function branch(one, page) {
   const children = page.branches[one.pid] ?? one.children;
   const closed = one.kind === "supervisor" && one.children === null && one.pid;
-  const name = one.key != null ? `${one.class} ${one.key_label ?? one.key}` : one.name ?? one.class ?? one.id;
+  const name = one.key != null ? `${one.class} ${one.key_label}` : one.name ?? one.class ?? one.id;
   const label = one.count > 1 ? link(to("processes", { node: page.node, match: one.class, internal: "show" }), `${number(one.count)} × ${one.class}`)
     : one.kind === "supervisor" ? h("b", {}, breakable(name)) : h("span", {}, breakable(name));
   return h("li", { key: one.pid ?? one.id ?? one.class },

@@ -36,7 +36,7 @@ def refresh_rows(cluster: "Cluster", options: argparse.Namespace, output: Output
         cluster, nodes, "stored_refresh", "refresh", horde=horde, name=name, asker=_asker()
     )
     result = {"horde": horde, "class": name, **_follow(chain.from_iterable(steps), total)}
-    outdated = [host["node"] for host in hosts if _is_outdated(host, name)]
+    outdated = [host["node"] for host in hosts if host.get("has_row", {}).get(name) is False]
     if output.json:
         output.document(answers, [{**result, "outdated_nodes": outdated}])
     else:
@@ -55,18 +55,12 @@ def _class_called(text: str, stored: list[Item], hosts: list[Item]) -> str:
     return full_name(text, {cls["class"] for cls in stored}) or full_name(text, loaded) or text
 
 
-def _is_outdated(host: Item, name: str) -> bool:
-    return host["error"] == "unknown_question" or host.get("has_row", {}).get(name) is False
-
-
 def _why_not(name: str, hosts: list[Item]) -> CommandError:
     """Return the error for a class whose rows no node can write."""
     for host in hosts:
-        if host["error"] not in (None, "unknown_question"):
+        if host["error"]:
             return NoAnswer(f"{clean(host['node'])} {unanswered(host['error'])}")
-    if all(host["error"] for host in hosts):
-        text = f"--refresh-rows needs otpy 0.6, so upgrade {joined(x['node'] for x in hosts)}"
-    elif any(name in host.get("has_row", ()) for host in hosts):
+    if any(name in host["has_row"] for host in hosts):
         text = f"{name} has no horde.Row; add one to the class, and deploy that code first"
     else:
         text = f"no node of the horde has loaded a class {name}; otpy keys lists the stored classes"

@@ -96,7 +96,7 @@ def called(row: Mapping[str, Any]) -> str:
     """Return the class and key of a process, or the name of one of otpy's own."""
     kind = row["class"]
     if row.get("key") is not None:
-        return f"{kind} {cut(clean(row.get('key_label', row['key'])), MAX_KEY_WIDTH)}"
+        return f"{kind} {cut(clean(row['key_label']), MAX_KEY_WIDTH)}"
     return str(kind if kind and "." in kind else row["name"] or kind or UNKNOWN)
 
 

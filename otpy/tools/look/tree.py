@@ -51,7 +51,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     if root is not None:
         found = [one for one in answers if one.get("items")]
         if not found:
-            where = the_process(cluster, root)  # raises, unless an older node has it
+            where = the_process(cluster, root)  # raises, unless the process has ended
             found = [one for one in answers if one["node"] == where.node]
         answers = found
     if output.json:
