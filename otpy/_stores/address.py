@@ -49,7 +49,7 @@ def plain_url(url: Any) -> Any:
     user, password, host, database = (quote(str(part or ""), safe=",") for part in parts)
     options = {name: ",".join(values) for name, values in url.normalized_query.items()}
     hosts = f"{host}:{url.port}" if url.port else host
-    # Nodes of 0.8 may receive this text, and they understand a host's port only before the path.
+    # libpq understands a host's port only before the path, where the hosts also keep their order.
     listed = options.get("host", "")
     if ":" in listed and all(map(HOST.fullmatch, listed_hosts([listed]))):
         hosts = quote(options.pop("host"), safe=":,[]")

@@ -82,7 +82,7 @@ def worker_node(
     first = f"{short}@{host}"
     strategies = [LocalDirectory(directory), *(_seeking(short, one) for one in discovery)]
     if directory is None and (named := directory_of(os.environ)):
-        # The default directory stays in the list, because workers of otpy 0.2 use no other.
+        # The default directory stays in the list, so that all workers of a host find each other.
         strategies.append(LocalDirectory(named))
 
     def start(name: str, port: int = 0) -> Node:

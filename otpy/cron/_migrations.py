@@ -1,8 +1,9 @@
 """The numbered additions to the tables of format 1.
 
-A migration only adds a table, which earlier versions ignore, so the format stays 1. Its statements
-can be repeated. The database's catalog tells whether it was applied, so no counter can be wrong
-after an interruption. A role may lack the right to a table, so code first asks ``may_use``.
+A migration only adds a table, which a node ignores if it does not know it, so the format stays 1.
+Its statements can be repeated. The database's catalog tells whether it was applied, so no counter
+can be wrong after an interruption. A role may lack the right to a table, so code first asks
+``may_use``.
 """
 
 DEFINITIONS = "otpy_cron_definition"

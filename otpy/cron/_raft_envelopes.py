@@ -1,8 +1,8 @@
-"""How Raft stores the rows of tables that migrations have added, so that otpy 0.3 ignores them.
+"""How Raft stores the rows of tables that migrations have added.
 
-0.3 raises on a row of a table that it lacks, and a new machine version would rule out a rollback.
-But 0.3 discards rows of three values for its scratch table "changed". So each row travels in such
-an *envelope*. 0.3 also raises on the deletion of one, so envelopes are emptied and used again.
+Each such row travels in an *envelope*: a row of three values for the scratch table "changed". So a
+new table needs no new machine version, which would rule out a rollback. Envelopes are never
+deleted, but emptied and used again. Stored ledgers have this form, so it must not change.
 """
 
 import json

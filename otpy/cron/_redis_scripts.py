@@ -4,12 +4,12 @@ The name of each Redis key begins with ``otpy:{cron}:``. Three of them are hashe
 
 - ``rows`` has each row under its *row key*, which is its table and primary key. Both the row and
   the row key are JSON.
-- ``more`` is like ``rows``, for the tables that otpy 0.3 does not know.
+- ``more`` is like ``rows``, for the tables that migrations have added.
 - ``state`` has the format, the lock, the numbers of the latest changes, and the epochs.
 
 The others are sorted sets of row keys. ``order`` has the rows of ``rows``, and ``gone`` the most
-recently deleted rows, both sorted by the number of the change. Nodes of 0.3 use only ``rows``,
-``state``, ``order`` and ``gone``. The remaining seven sets are indexes:
+recently deleted rows, both sorted by the number of the change. The remaining seven sets are
+indexes, which a ledger of otpy 0.3 lacks:
 
 - ``live`` and ``left`` are like ``order`` and ``gone``, for the rows that are not history. These
   are the rows that each program copies.

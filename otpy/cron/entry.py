@@ -177,7 +177,7 @@ class Entry:
     queue: str = "default"
     isolated: bool = False
     max_memory: int | None = None
-    __released_fields__: ClassVar[int] = 16  # otpy 0.2 and earlier get only these
+    __released_fields__: ClassVar[int] = 16  # the fields that an encoding by position has
 
     if TYPE_CHECKING:
 
@@ -539,7 +539,7 @@ def read_schedule(expression: str, zone: str | None) -> tuple[str, str | None]:
 
 
 def _with_zone_first(expression: str) -> str:
-    """Turn a zone behind an expression into a prefix, which otpy 0.3 can read in the ledger."""
+    """Turn a zone behind an expression into a prefix, which is the form that ledgers store."""
     found = re.fullmatch(r"(?i)([^=|]*[^\s=|])\s+(UTC|[a-z]+/[a-z]\S*)", unquoted(expression))
     return expression if found is None else f"CRON_TZ={found[2]} {found[1]}"
 

@@ -338,9 +338,9 @@ class Settlement:
             self.backlog.remove(key)
 
     def _revive(self, failed: list[OpenSlot]) -> None:
-        """Bring back the last slot that otpy 0.3 has skipped behind each of these retries.
+        """Bring back the last slot that was skipped behind each of these failed retries.
 
-        That version relies on the retry to run the new definition, so neither would run it.
+        In a ledger of otpy 0.3, the retry was to run the new definition in place of that slot.
         """
         self.turn.need(lambda past: past.latest({one.name for one in failed}, 1))
         behind = [(one.name, f"{one.slot} was waiting") for one in failed if one.key == one.name]

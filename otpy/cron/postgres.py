@@ -82,7 +82,8 @@ SCRIPTS = {
 }
 IDLE_SETTING = "idle_in_transaction_session_timeout"
 CLOCK: Final = "SELECT extract(epoch FROM clock_timestamp())::float8"
-# otpy 0.2 set no limit, so a session whose host vanished before the upgrade has the lock for hours.
+# If a host vanishes while the server sends it rows, ``IDLE_SETTING`` does not end its session,
+# which would then have the lock until TCP gives up.
 END_SILENT_HOLDER: Final = """
 SELECT pg_terminate_backend(pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
 WHERE locktype = 'advisory' AND granted AND (classid, objid, objsubid) = (0, %(lock)s, 1)

@@ -8,7 +8,7 @@ The tables of format 1 cannot change, so a stored entry is a row of ``otpy_cron_
 | given    | JSON: the ``Definition``                                                 |
 | schedule | the name of its job                                                      |
 | last     | the last slot that was dealt with                                        |
-| change   | its *position*, negated, because earlier versions read only rows above 0 |
+| change   | its *position*, negated, because rows above 0 are entries of crontabs    |
 
 A position is a *range* and a second. Each job has a range, in which the second says when the entry
 is due. So the index on ``change`` finds the due entries of one job without reading any others.

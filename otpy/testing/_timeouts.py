@@ -9,7 +9,7 @@ class Timeouts:
     assert_receive = 0.1  # as ExUnit's
     refute_receive = 0.1
     eventually = 5.0
-    none_is_default = False  # whether ``timeout=None`` means these times, as in otpy 0.2
+    none_is_default = False  # whether ``timeout=None`` means these times
 
     def is_default(self, timeout: object) -> bool:
         """Return whether the ``timeout`` of an assertion about messages asks for the default."""

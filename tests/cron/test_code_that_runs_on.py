@@ -193,7 +193,7 @@ def test_a_job_that_computes_past_its_timeout_is_interrupted(options):
         eventually(lambda: cron.last_run("job").state == "failed", PATIENCE)
 
 
-def test_without_wait_for_killed_the_next_attempt_and_slot_run_beside_the_code_as_in_0_2(
+def test_without_wait_for_killed_the_next_attempt_and_slot_run_beside_the_code(
     driver, options, start_supervised, quiet_log
 ):
     entry, more = {"timeout": 0.5, "max_attempts": 2}, {"queues": {"default": 1}}

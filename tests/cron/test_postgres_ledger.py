@@ -120,7 +120,7 @@ def test_the_server_ends_the_turn_of_a_silent_node(place, opened, request, throu
     assert claim_in(opened(place.url(), "other")).attempt == 1
 
 
-def test_the_session_of_a_silent_node_of_0_2_is_ended(place, opened):
+def test_a_silent_session_that_the_server_does_not_end_is_ended(place, opened):
     other = opened(place.url(), "other")
     with closing(psycopg.connect(place.url(), application_name="otpy")) as old:
         old.execute(f"SELECT pg_advisory_xact_lock({LOCK_NUMBER})")

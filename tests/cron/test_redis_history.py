@@ -199,7 +199,7 @@ def test_a_transaction_fails_rather_than_miss_history_that_was_evicted(server, d
     assert len(Ledger(database).rows("job0")) == 2
 
 
-def test_deletions_that_a_released_node_no_longer_lists_leave_the_indexes(server, database):  # noqa: F811
+def test_deletions_that_are_no_longer_listed_leave_the_indexes(server, database):  # noqa: F811
     write_as_released(server, rows := finished_runs(20))
     *_, earlier, last = rows
     assert Ledger(database).rows(most=1)[0].slot == last[2]
@@ -225,7 +225,7 @@ def test_a_full_server_refuses_new_entries_until_cron_has_pruned_it(server, star
     assert len(cron.runs()) == (1 if single else 11)
 
 
-def test_rows_of_later_tables_are_shared_but_hidden_from_released_nodes(server, database):  # noqa: F811
+def test_rows_of_later_tables_are_shared_but_kept_apart(server, database):  # noqa: F811
     def is_hidden():
         keys = [server.ask("ZRANGE", key, 0, -1) for key in (ORDER, GONE)]
         return "definition" not in str([keys, server.ask("HKEYS", ROWS)])

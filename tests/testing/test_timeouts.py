@@ -57,10 +57,10 @@ def test_ini_options_set_the_defaults_and_the_meaning_of_none(pytester):
     pytester.runpytest_subprocess("-p", "no:randomly", timeout=60).assert_outcomes(passed=6)
 
 
-def test_without_options_they_wait_as_in_the_released_version():
-    released = Timeouts()
-    assert released.assert_receive == released.refute_receive == 0.1
-    assert released.eventually == 5.0
+def test_without_options_they_wait_for_the_default_times():
+    defaults = Timeouts()
+    assert defaults.assert_receive == defaults.refute_receive == 0.1
+    assert defaults.eventually == 5.0
 
 
 def test_a_timeout_of_none_waits_without_a_limit():

@@ -538,7 +538,7 @@ def test_an_application_gets_its_configuration_from_pyproject_toml(run, tmp_path
     assert program.end(signal.SIGTERM) == 0
 
 
-def test_options_give_the_application_the_switch_interval_and_the_log_of_0_2(run, tmp_path):
+def test_options_give_the_application_the_switch_interval_and_the_raw_log(run, tmp_path):
     table = '[tool.otpy.applications.web_shop]\nmod = "old:Shop"\nenv.currency = "eur"\n'
     (tmp_path / "pyproject.toml").write_text(table)
     (tmp_path / "old.py").write_text("""
