@@ -113,7 +113,7 @@ with Node("bare@127.0.0.1") as node:
 """
 
 
-def test_cli_02_a_node_without_names_answers(tmp_path):
+def test_cli_02_and_obet_02_a_node_without_names_answers(tmp_path):
     cookie = "a cookie that is long enough"
     with Terminal([PYTHON, "-c", BARE, cookie, tmp_path]) as program:
         program.prints("up\n")
