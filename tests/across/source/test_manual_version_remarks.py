@@ -6,8 +6,7 @@ import pytest
 
 from tests.helpers.paths import DOCS, ROOT
 
-ABOUT_VERSIONS = ("benchmarks",)
-GUIDES = [page for page in sorted((DOCS).rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
+GUIDES = sorted(DOCS.rglob("*.md"))
 # "An older release" alone is allowed, because it usually means one of the user's own program.
 REMARK = re.compile(
     r"\b(?:otpy|versions?|releases?|since|before|until|as in|nodes? of) 0\.[1-9]\b"

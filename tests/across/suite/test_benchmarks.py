@@ -124,7 +124,7 @@ def test_the_readme_gives_the_ratios_of_the_speed_page():
 def test_a_run_of_one_table_changes_only_its_figures_and_its_machine():
     text = page.PAGE.read_text("utf-8")
     machine = document([], TINY, "none")["machine"] | {"processor": "Z80", "cpus": 3}
-    filled = page.fill(text, page.Run([], machine), ["cores", "beside_release"])
+    filled = page.fill(text, page.Run([], machine), ["cores", "savina"])
     changed = set(filled.splitlines()) - set(text.splitlines())
     assert {one.split("|")[1].strip() for one in changed} == {*page.ON_CORES, "the second"}
     assert "| the second | Z80, 3 cores |" in filled

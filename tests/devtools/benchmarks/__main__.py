@@ -18,7 +18,6 @@ from pathlib import Path
 from tests.devtools.benchmarks import (
     backlog,
     beam,
-    beside_release,
     border,
     checked_requests,
     cluster,
@@ -75,7 +74,6 @@ from tests.devtools.benchmarks.table import Figure, document, head, line
 ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "default_process": defaults.default_process,
     "beside_threads": defaults.beside_threads,
-    "beside_release": beside_release.requests,
     "call": local.call,
     "call_method": methods.call,
     "cast": local.cast,
@@ -162,7 +160,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "horde_user_rows": user_rows.saves,
     "horde_row_checks": saved_keys.row_checks,
     "horde_beside_dbos": saved_requests.beside_dbos,
-    "horde_last_saves": last_saves.beside_release,
+    "horde_last_saves": last_saves.stop,
     "horde_many_ids": saved_requests.many_ids,
     "horde_payment": task_queues.payment,
     "horde_backlog": task_queues.backlog,

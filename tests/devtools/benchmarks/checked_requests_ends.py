@@ -1,15 +1,13 @@
-"""A counter for ``checked_requests.py``: as a key, which also runs on release 0.5, and as a row."""
+"""A counter for ``checked_requests.py``: as a key and as a row."""
 
 import asyncio
 import inspect
 import logging
-import os
 import sqlite3
 
 import psycopg
 
-import otpy
-from otpy import aio, asgi, horde, supervisor
+from otpy import aio, horde, supervisor
 from tests.devtools.benchmarks.counters import Async, Thread
 from tests.devtools.benchmarks.load import repeat
 
@@ -34,49 +32,24 @@ class Caller:
 
 
 class Key(Caller):
-    def __init__(self, url, name):
+    def __init__(self, url):
         super().__init__()
         logging.disable(logging.WARNING)  # of ``fsync``
-        self.name = name
-        self.start([horde.child_spec(name=name, store=url)])
+        supervisor.start_link([horde.child_spec(name="keys", store=url)])
         self.write()  # so that the reads find a row
         self.runner.run(self.async_write())
 
-    def start(self, children):
-        supervisor.start_link(children)
-
-    def source(self):
-        return otpy.__file__
-
     def read(self):
-        return horde.call(self.name, (Thread, "a"), Thread.read(), PATIENT)
+        return horde.call("keys", (Thread, "a"), Thread.read(), PATIENT)
 
     def write(self):
-        return horde.call(self.name, (Thread, "a"), Thread.add(1), PATIENT)
+        return horde.call("keys", (Thread, "a"), Thread.add(1), PATIENT)
 
     async def async_read(self):
-        return await aio.horde.call(self.name, (Async, "a"), Async.read(), PATIENT)
+        return await aio.horde.call("keys", (Async, "a"), Async.read(), PATIENT)
 
     async def async_write(self):
-        return await aio.horde.call(self.name, (Async, "a"), Async.add(1), PATIENT)
-
-
-class KeyOnOneLoop(Key):
-    """Inside ``asgi.running``, an async key shares the loop of its caller."""
-
-    def start(self, children):
-        started = asyncio.Event()
-
-        async def lifespan():
-            async with asgi.running(children):
-                started.set()
-                await asyncio.Event().wait()
-
-        self.lifespan = self.runner.get_loop().create_task(lifespan())
-        self.runner.run(asyncio.wait_for(started.wait(), PATIENT))
-
-    def close(self):
-        os._exit(0)  # a graceful stop would need the loop, which runs only during requests
+        return await aio.horde.call("keys", (Async, "a"), Async.add(1), PATIENT)
 
 
 class PostgreSQL(Caller):

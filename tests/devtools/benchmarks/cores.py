@@ -17,7 +17,6 @@ from tests.devtools.benchmarks.load import costs
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import Talker, free_threaded_python, worker
-from tests.helpers.paths import ROOT
 
 PAIRS = 8
 CORES = {"1 core": 1, "2 cores": 2}
@@ -53,7 +52,7 @@ def _started(stack: ExitStack, plan: Plan) -> tuple[dict[str, Talker], dict[str,
             if not python:
                 skipped[build] = "run this on a Python with the GIL, and set OTPY_FREE_THREADED"
                 continue
-            program = worker(LIBRARIES[library], PAIRS, cores, release=ROOT, python=python)
+            program = worker(LIBRARIES[library], PAIRS, cores, python=python)
             end = ends[f"{library}, {build}, {label}"] = stack.enter_context(program)
             assert end.do("has_gil") == (build == "GIL"), f"{python} should run with {build}"
         if absent := beam.absent(plan):

@@ -1,4 +1,4 @@
-"""A counter as the manual writes it, with request methods. It also runs on release 0.5."""
+"""A counter as the manual writes it, with request methods."""
 
 from otpy import GenServer, Ok, gen_server
 

@@ -1,30 +1,10 @@
 """Rows about cron: how fast a large crontab starts, how late a slot runs, and a simulated year."""
 
-import tempfile
-from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 
 from tests.devtools.benchmarks.plan import Plan, alternate
-from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
+from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.releases import RELEASES, NoHistory, unpack
-
-
-def _year(size: int) -> list[Figure]:
-    """The peer is release 0.2, which makes as many transactions but guarantees less."""
-    row, skipped = f"cron year, {size:,}", []
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        ends = {"otpy": stack.enter_context(worker("cron_year:Year", size))}
-        try:
-            release = unpack(Path(folder), "otpy", commit=RELEASES["0.2"])
-            ends["0.2"] = stack.enter_context(worker("cron_year:Year", size, release=release))
-        except (NoHistory, FileNotFoundError) as error:
-            skipped = [Figure(row, "0.2", "s", skipped=str(error))]
-        candidates = {name: partial(end.do, "simulate") for name, end in ends.items()}
-        made = figures(row, "s", alternate(candidates, 1))
-    show_peer(made, "otpy", "0.2")
-    return made + skipped
 
 
 def cron(plan: Plan) -> list[Figure]:
@@ -37,7 +17,10 @@ def cron(plan: Plan) -> list[Figure]:
         late = figures(
             f"cron delay, {size:,}", "s", alternate({"otpy": partial(node.do, "delay")}, plan.few)
         )
-    year = _year(size)
+    with worker("cron_year:Year", size) as node:
+        year = figures(
+            f"cron year, {size:,}", "s", alternate({"otpy": partial(node.do, "simulate")}, 1)
+        )
     with worker("cron_ends:Stored", plan.crowd) as node:
         added = figures(
             f"cron add, {plan.crowd:,}", "s", alternate({"otpy": partial(node.do, "add")}, 1)

@@ -1,4 +1,4 @@
-"""A simulated year of cron. It also runs on release 0.2."""
+"""A simulated year of cron."""
 
 import time
 from typing import Any

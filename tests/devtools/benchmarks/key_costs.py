@@ -4,15 +4,12 @@ import tempfile
 import time
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.paths import ROOT
-from tests.helpers.releases import RELEASES, NoHistory, unpack
 
-THREE, SIX, RELEASED = "otpy, 3 nodes", "otpy, 6 nodes", "0.3, 3 nodes"
+THREE, SIX = "otpy, 3 nodes", "otpy, 6 nodes"
 RECOVERED = "otpy, 3 nodes, recovered"
 WAITING = {"recover_keys": False}
 GREEN = "key_costs_ends:Keys"
@@ -20,14 +17,11 @@ THREADS = "thread_keys_ends:ThreadKeys"
 
 
 @contextmanager
-def _horde(end: str, count: int, options: dict, release: Path | None = None):
+def _horde(end: str, count: int, options: dict):
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder, ExitStack() as stack:
-        nodes = [
-            stack.enter_context(worker(end, folder, options, release=release)) for _ in range(count)
-        ]
+        nodes = [stack.enter_context(worker(end, folder, options)) for _ in range(count)]
         for node in nodes:
             stack.callback(node.child.kill)  # all end at once, so none takes over another's keys
-            assert Path(node.do("source")).is_relative_to(release or ROOT)
             node.do("meet", count)
         yield nodes
 
@@ -67,17 +61,10 @@ def new_threads(plan: Plan) -> list[Figure]:
 def new(plan: Plan) -> list[Figure]:
     """One node calls new green keys, 32 at a time."""
     kinds = {THREE: (3, WAITING), SIX: (6, WAITING)}
-    skipped = []
-    with tempfile.TemporaryDirectory() as folder:
-        if plan.extras:
-            kinds[RECOVERED] = 3, {}
-            try:
-                kinds[RELEASED] = 3, {}, unpack(Path(folder), "otpy", commit=RELEASES["0.3"])
-            except (NoHistory, FileNotFoundError) as error:
-                skipped = [Figure("new key, CPU time", RELEASED, "s", skipped=str(error))]
-        cpu, memory = _start_keys(plan, GREEN, kinds, plan.count(2000))
-    times = figures("new key, CPU time", "s", cpu) + skipped
-    judge(times, THREE, Reach("<= 0.25 x 0.3", 0.25, RELEASED))
+    if plan.extras:
+        kinds[RECOVERED] = 3, {}
+    cpu, memory = _start_keys(plan, GREEN, kinds, plan.count(2000))
+    times = figures("new key, CPU time", "s", cpu)
     show_floor(times, SIX, THREE)
     sizes = figures("running key, memory", "B", memory)
     judge(sizes, THREE, Reach("<= 5 kB", 5000))

@@ -1,4 +1,4 @@
-"""A node with green keys for ``key_costs.py``. It uses only public names, so it runs on 0.3 too."""
+"""A node with green keys for ``key_costs.py``."""
 
 import asyncio
 import gc
@@ -9,7 +9,6 @@ from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
-import otpy
 from otpy import CallExit, GenServer, Ok, Reply, aio, horde, process, start_node, supervisor, task
 from otpy.testing import eventually
 
@@ -49,9 +48,6 @@ class Member:
         self.node, self.attached = join(folder), ExitStack()
         self.attached.enter_context(self.node.attached())
         process.unlink(supervisor.start_link([child]))
-
-    def source(self):
-        return otpy.__file__
 
     def cpu(self):
         return time.process_time()

@@ -1,9 +1,8 @@
-"""A node with thread keys for ``last_saves.py``. It runs on 0.5 too."""
+"""A node with thread keys for ``last_saves.py``."""
 
 import gc
 import time
 
-import otpy
 from otpy import GenServer, Reply, aio, horde, process, supervisor
 from otpy.horde._storage.table import Table
 from tests.devtools.benchmarks.key_costs_ends import PATIENT, together
@@ -28,9 +27,6 @@ class Keys:
         Table.write = noted_write
         child = horde.child_spec(name="keys", store=url, save_interval=3600)
         self.tree = supervisor.start_link([child])
-
-    def source(self):
-        return otpy.__file__
 
     def change(self, count):
         def step(key):

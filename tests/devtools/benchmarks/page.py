@@ -174,11 +174,11 @@ class Run:
         return [*self.cpu(row, ours, peer), self.cpu_ratio(row, ours, peer)]
 
     def conditions(self) -> list[str]:
-        """Return the cells that say where the run took place, and which otpy it measured."""
+        """Return the cells that say where the run took place."""
         if not (facts := self.machine):
-            return ["?"] * 3
-        python, otpy = facts["python"].split()[0], facts["versions"]["otpy-actors"]
-        return [f"{facts['processor']}, {facts['cpus']} cores", otpy, f"Python {python}"]
+            return ["?"] * 2
+        python = facts["python"].split()[0]
+        return [f"{facts['processor']}, {facts['cpus']} cores", f"Python {python}"]
 
     def handler(self, request: str, candidate: str) -> list[str]:
         return [self.cpu(f"durable web {request}, {clients}", candidate)[0] for clients in (1, 32)]

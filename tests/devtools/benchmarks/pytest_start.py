@@ -22,10 +22,10 @@ from packaging.requirements import Requirement
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import RELEASES, NoHistory, unpack
 
-OURS, RELEASED, OFF, ABSENT = "otpy", "0.7", "plugin off", "not installed"
+OURS, OFF, ABSENT = "otpy", "plugin off", "not installed"
 UNRELATED, DURABLE, FREEZE = "pytest, other test", "pytest, durable test", "first freeze_time"
+LIMIT = 1.15  # the target, as a multiple of the time without otpy
 INSTALLED = ("pytest", "freezegun", "greenlet", "msgspec", "pykka", "pyzmq", "tenacity")
 TESTS = {
     "test_unrelated.py": """
@@ -77,23 +77,16 @@ def _copy_with_dependencies(name: str, site: Path) -> None:
             _copy_with_dependencies(needed.name, site)
 
 
-def _install_wheel(source: Path, site: Path) -> Path:
-    """Build the wheel of a source tree, and install it into the folder ``site`` as pip would."""
+def _install_wheel(site: Path) -> Path:
+    """Build the wheel of the checkout, and install it into the folder ``site`` as pip would."""
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(site)]
-    subprocess.run(build, cwd=source, capture_output=True, check=True)
+    subprocess.run(build, cwd=ROOT, capture_output=True, check=True)
     (wheel,) = site.glob("*.whl")
     with zipfile.ZipFile(wheel) as files:
         files.extractall(site)
     wheel.unlink()
     compileall.compile_dir(site, quiet=2)
     return site
-
-
-def _install_release(folder: Path) -> Path:
-    """Install the wheel of 0.7, and return its folder. Raises ``NoHistory``."""
-    source = folder / "source"
-    source.mkdir()
-    return _install_wheel(unpack(source, commit=RELEASES["0.7"]), folder / "released")
 
 
 class Project:
@@ -136,35 +129,25 @@ class Project:
         return float(self._run(site, "test_freeze.py").split("SECONDS")[1].split()[0])
 
 
+def _compared(row: str, with_otpy, peer: str, without_otpy, plan: Plan) -> list[Figure]:
+    made = figures(row, "s", alternate({OURS: with_otpy, peer: without_otpy}, plan.many))
+    judge(made, OURS, Reach(f"<= {LIMIT} x {peer}", LIMIT, peer))
+    show_peer(made, OURS, peer)
+    return made
+
+
 def runs(plan: Plan) -> list[Figure]:
     """Runs with a single test, which uses either nothing of otpy or a durable server in SQLite."""
-    made: list[Figure] = []
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as name:
         folder = Path(name)
         project = Project(folder)
-        ours = _install_wheel(ROOT, folder / "current")
+        ours = _install_wheel(folder / "site")
         unrelated = partial(project.whole_run, ours, "test_unrelated.py")
-        candidates = {
-            UNRELATED: {OURS: unrelated, OFF: partial(unrelated, "-p", "no:otpy")},
-            DURABLE: {OURS: partial(project.whole_run, ours, "test_durable.py")},
-            FREEZE: {
-                OURS: partial(project.first_freeze, ours),
-                ABSENT: partial(project.first_freeze, None),
-            },
-        }
-        try:
-            if plan.extras:
-                site = _install_release(folder)
-                candidates[DURABLE][RELEASED] = partial(project.whole_run, site, "test_durable.py")
-        except (NoHistory, FileNotFoundError) as error:
-            made.append(Figure(DURABLE, RELEASED, "s", skipped=str(error)))
-        for row, limit, peer, rounds in (
-            (UNRELATED, 1.15, OFF, plan.many),
-            (DURABLE, 0.4, RELEASED, plan.rounds),
-            (FREEZE, 1.15, ABSENT, plan.many),
-        ):
-            found = figures(row, "s", alternate(candidates[row], rounds))
-            judge(found, OURS, Reach(f"<= {limit} x {peer}", limit, peer))
-            show_peer(found, OURS, peer)
-            made += found
-    return made
+        plugin_off = partial(unrelated, "-p", "no:otpy")
+        durable = partial(project.whole_run, ours, "test_durable.py")
+        freeze = project.first_freeze
+        return [
+            *_compared(UNRELATED, unrelated, OFF, plugin_off, plan),
+            *figures(DURABLE, "s", alternate({OURS: durable}, plan.rounds)),
+            *_compared(FREEZE, partial(freeze, ours), ABSENT, partial(freeze, None), plan),
+        ]

@@ -8,18 +8,16 @@ from pathlib import Path
 
 from tests.devtools.benchmarks.load import costs
 from tests.devtools.benchmarks.plan import Plan
-from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
+from tests.devtools.benchmarks.table import Figure, show_peer
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.paths import ROOT
-from tests.helpers.releases import RELEASES, NoHistory, unpack
 from tests.helpers.servers.certificates import certificate
 
 OURS = "otpy"
-RELEASED = "0.5"
-LOADS = {  # the method of the caller, the calls of a round, and the target as a multiple of 0.5
-    "threads": ("call", 200, 0.6),
-    "coroutines": ("call_from_coroutine", 200, 0.6),
-    "1 MB": ("call_with_megabyte", 10, 0.35),
+PLAIN = "plain stream"
+LOADS = {  # the method of the caller, and the calls of a round
+    "threads": ("call", 200),
+    "coroutines": ("call_from_coroutine", 200),
+    "1 MB": ("call_with_megabyte", 10),
 }
 WARM_UP = 1000  # calls, after which a link counts as busy
 
@@ -28,11 +26,10 @@ def _folder(stack):
     return stack.enter_context(tempfile.TemporaryDirectory(prefix="otpy-bench-"))
 
 
-def _nodes(stack, cls, release=None):
+def _nodes(stack, cls):
     """Return the OS processes of two connected nodes, and the node that calls."""
-    start = partial(worker, f"same_host_ends:{cls}", _folder(stack), release=release)
+    start = partial(worker, f"same_host_ends:{cls}", _folder(stack))
     there = stack.enter_context(start("there"))
-    assert Path(there.do("source")).is_relative_to(release or ROOT)
     here = stack.enter_context(start("here"))
     here.do("connect")
     here.do("call", WARM_UP)
@@ -50,19 +47,12 @@ def calls(plan: Plan) -> list[Figure]:
     made = []
     with ExitStack() as stack:
         pairs = {OURS: _nodes(stack, "Host"), "otpy, as between hosts": _nodes(stack, "OtherHost")}
-        try:
-            release = unpack(Path(_folder(stack)), "otpy", commit=RELEASES["0.5"])
-        except (NoHistory, FileNotFoundError) as error:
-            made.append(Figure("same host", RELEASED, "s", skipped=str(error)))
-        else:
-            pairs[RELEASED] = _nodes(stack, "Host", release)
-        pairs["plain stream"] = _stream(stack)
+        pairs[PLAIN] = _stream(stack)
         if shutil.which("openssl"):
             pairs["TLS stream"] = _stream(stack, str(certificate(Path(_folder(stack)))))
-        for load, (method, count, limit) in LOADS.items():
+        for load, (method, count) in LOADS.items():
             ways = {name: (pids, partial(end.do, method)) for name, (pids, end) in pairs.items()}
             used, elapsed = costs(f"same host, {load}", ways, plan.count(count), plan.many)
-            judge(used, OURS, Reach(f"<= {limit} x 0.5", limit, RELEASED))
-            show_peer(used, OURS, RELEASED)
+            show_peer(used, OURS, PLAIN)
             made += used + elapsed
     return made

@@ -1,9 +1,8 @@
-"""The nodes of ``same_host.py``. ``Host`` also runs on release 0.5."""
+"""The nodes of ``same_host.py``."""
 
 import asyncio
 from contextlib import ExitStack
 
-import otpy
 from otpy import At, aio, gen_server, start_node
 from tests.devtools.benchmarks.between_hosts import stay_on_zeromq
 from tests.devtools.benchmarks.counters import Async, Thread
@@ -26,9 +25,6 @@ class Host:
         self.runner = self.stack.enter_context(asyncio.Runner())
         gen_server.start(Thread, None, name="thread")
         gen_server.start(Async, None, name="async")
-
-    def source(self):
-        return otpy.__file__
 
     def connect(self):
         gen_server.call(THREAD, Thread.read(), PATIENT, wait=True)

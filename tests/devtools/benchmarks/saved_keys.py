@@ -1,20 +1,16 @@
 """Rows about keys that are saved before each reply, in a PostgreSQL with its default settings."""
 
-import tempfile
 from contextlib import ExitStack, closing
 from functools import partial
 from importlib import import_module
-from pathlib import Path
 
 from tests.devtools.benchmarks.plan import Plan, alternate
-from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
+from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
-from tests.helpers.releases import RELEASES, NoHistory, unpack
 
 LOCKING, SINGLE = "SELECT FOR UPDATE, UPDATE", "one caller"
 CHECKED = "otpy"
 UNCHECKED = "otpy, check_rows=False"
-RELEASED = "otpy 0.4"
 KINDS = ("green", "async", "thread")  # of the keys and of their callers
 
 
@@ -76,27 +72,21 @@ def row_checks(plan: Plan) -> list[Figure]:
     postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure("row checks", CHECKED, "s", skipped=postgres.MISSING)]
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        try:
-            old = unpack(Path(folder), "otpy", commit=RELEASES["0.4"])
-        except (NoHistory, FileNotFoundError) as error:
-            return [Figure("row checks", RELEASED, "s", skipped=str(error))]
+    with ExitStack() as stack:
         server = stack.enter_context(closing(postgres.Server(settings=postgres.DEFAULTS)))
         start = partial(worker, "saved_keys_ends:OwnKeys", server.url())
         nodes = {
             CHECKED: stack.enter_context(start("checked", {})),
             UNCHECKED: stack.enter_context(start("unchecked", {"check_rows": False})),
-            RELEASED: stack.enter_context(start("released", {}, release=old)),
         }
         made = []
-        for row, callers, amount, limit in (
-            ("reads of 50 stored keys, CPU time", 50, 0, 2.0),
-            ("writes of 16 stored keys, CPU time", 16, 1, 1.5),
+        for row, callers, amount in (
+            ("reads of 50 stored keys, CPU time", 50, 0),
+            ("writes of 16 stored keys, CPU time", 16, 1),
         ):
             load = callers, amount, plan.count(200)
             candidates = {name: partial(one.do, "cpu_time", *load) for name, one in nodes.items()}
             found = figures(row, "s", alternate(candidates, plan.rounds))
-            judge(found, CHECKED, Reach(f"<= {limit} x 0.4", limit, RELEASED))
-            judge(found, UNCHECKED, Reach("<= 1 x 0.4", 1.0, RELEASED))
+            show_peer(found, CHECKED, UNCHECKED)
             made += found
     return made

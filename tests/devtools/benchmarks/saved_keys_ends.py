@@ -124,7 +124,7 @@ class Keys:
 
 
 class OwnKeys:
-    """A node on which each caller is a thread with a key of its own. It runs on otpy 0.4, too."""
+    """A node on which each caller is a thread with a key of its own."""
 
     def __init__(self, url, name, options):
         self.name = name

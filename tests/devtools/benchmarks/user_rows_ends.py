@@ -1,4 +1,4 @@
-"""Orders for ``user_rows.py``, with and without a row. Those without also run on release 0.5."""
+"""Orders for ``user_rows.py``, with and without a row."""
 
 import logging
 from dataclasses import dataclass
@@ -30,21 +30,16 @@ class Order(GenServer[Purchase]):
     def view(self, order):
         order.views += 1
 
-    @gen_server.request(read_only=True)
-    def status(self, order):
-        return order.status
-
 
 class ListedOrder(Order):
     """It gets its row once Django knows the database."""
 
 
 class Shop:
-    def __init__(self, url, name):
+    def __init__(self, url):
         logging.disable(logging.WARNING)  # of ``fsync``
         self.url = urlsplit(url)
-        self.name = name
-        supervisor.start_link([horde.child_spec(name=name, store=url)])
+        supervisor.start_link([horde.child_spec(name="shop", store=url)])
 
     def create_table(self):
         url = self.url
@@ -70,7 +65,7 @@ class Shop:
     def repeat(self, has_row, request, count):
         cls = ListedOrder if has_row else Order
         for _ in range(count):
-            horde.call(self.name, (cls, "A-1"), getattr(cls, request)())
+            horde.call("shop", (cls, "A-1"), getattr(cls, request)())
 
     def cents(self):
         return self.orders.get().cents

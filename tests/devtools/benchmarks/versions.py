@@ -32,11 +32,7 @@ TURNS_TIME = 0.5  # seconds for which both versions take turns at one candidate,
 SIZE_VERDICTS = {"SLOWER": "LARGER", "faster": "smaller"}
 END = str(Path(__file__).with_name("versions_end.py"))
 LIST = """
-import os
-if os.path.exists("tests/devtools"):
-    from tests.devtools.benchmarks.__main__ import ROWS
-else:  # up to 0.6
-    from tests.benchmarks.__main__ import ROWS
+from tests.devtools.benchmarks.__main__ import ROWS
 for name, row in ROWS.items():
     print(name, f"{row.__module__}:{row.__name__}")
 """
@@ -177,7 +173,7 @@ def main() -> int:
     slower = False
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as name:
         try:
-            old = unpack(Path(name).resolve(), "otpy", "tests", "examples", commit=options.commit)
+            old = unpack(Path(name).resolve(), commit=options.commit)
         except NoHistory as error:
             parser.error(str(error))
         rows = [row for row in _rows(ROOT) if row in _rows(old)]

@@ -36,7 +36,7 @@ def main(folder: str, row: str, plan_name: str) -> None:
     os.environ["PYTHONPATH"] = folder  # for the programs that the row starts
     sys.path.insert(0, folder)
     module, _, function = row.partition(":")
-    plans = import_module(f"{module.rpartition('.')[0]}.plan")
+    plans = import_module("tests.devtools.benchmarks.plan")
     vars(plans)["alternate"] = alternate  # before the rows import it
     # Import only this row's module, because a version with more rows would have a larger heap.
     measure = getattr(import_module(module), function)

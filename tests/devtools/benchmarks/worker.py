@@ -13,7 +13,6 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
-from pathlib import Path
 from typing import Any, TextIO
 
 from tests.helpers.paths import ROOT
@@ -64,21 +63,12 @@ class Talker:
 
 
 class Worker(Talker):
-    """A Python process with one object of this package in it.
+    """A Python process with one object of this package in it. ``python`` is its interpreter."""
 
-    ``release`` is a folder with the otpy that it imports in place of the checkout's, and
-    ``python`` is its interpreter.
-    """
-
-    def __init__(
-        self, what: str, *args: Any, release: Path | None = None, python: str = sys.executable
-    ) -> None:
-        command, env = [python], None
-        if release is not None:
-            command.append("-P")
-            env = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{ROOT}"}
+    def __init__(self, what: str, *args: Any, python: str = sys.executable) -> None:
+        env = os.environ | {"PYTHONPATH": str(ROOT)}  # ``python`` may have another otpy, or none
         arguments = [what, json.dumps(args), str(sys.getswitchinterval())]
-        super().__init__([*command, "-m", "tests.devtools.benchmarks.worker", *arguments], env)
+        super().__init__([python, "-m", "tests.devtools.benchmarks.worker", *arguments], env)
 
     def do(self, method: str, *args: Any) -> Any:
         """Call a method of the object."""
@@ -98,11 +88,9 @@ def at_once(asked: Iterable[Callable[[], Any]]) -> list[Any]:
 
 
 @contextlib.contextmanager
-def worker(
-    what: str, *args: Any, release: Path | None = None, python: str = sys.executable
-) -> Generator[Worker, None, None]:
+def worker(what: str, *args: Any, python: str = sys.executable) -> Generator[Worker, None, None]:
     """A worker for the time of a block."""
-    made = Worker(what, *args, release=release, python=python)
+    made = Worker(what, *args, python=python)
     try:
         yield made
     finally:
