@@ -408,12 +408,12 @@ def test_the_holders_on_both_sides_of_a_split_are_reported_until_it_heals():
     assert not held_twice(answers(sim))
 
 
-def test_a_hand_over_between_two_answers_and_an_older_node_are_no_second_holder():
+def test_a_hand_over_between_two_answers_and_a_silent_node_are_no_second_holder():
     sim = cluster(Named)
     before = answers(sim)
     sim.kill(sim.whereis(A, "job").node)
     sim.wait(lambda: any(one["holders"] for one in answers(sim)))
-    assert not held_twice([*before, *answers(sim), {"node": "old@sim", "leads": ["job"]}])
+    assert not held_twice([*before, *answers(sim), {"node": "silent@sim", "error": "timeout"}])
 
 
 def test_the_first_holder_and_a_horde_that_takes_over_say_so(caplog):

@@ -50,7 +50,7 @@ def test_a_task_sees_the_variables_of_its_starter_and_changes_only_its_own(node,
 
 
 @pytest.mark.parametrize("green", [False, True])
-def test_a_task_in_an_empty_context_sees_no_variables_as_in_0_2(node, green):
+def test_a_task_in_an_empty_context_sees_no_variables(node, green):
     def work():
         process.sleep(0)
         return self_pid(), USER.get()

@@ -186,8 +186,7 @@ def test_a_zone_that_others_do_not_have_is_refused_unless_its_offset_says_all() 
             encode([value])
 
 
-def test_the_first_release_reads_a_time_of_a_zone_with_its_offset() -> None:
-    # It takes the text, and does not look at what stands behind it.
+def test_the_text_of_a_time_of_a_zone_has_its_offset() -> None:
     packed = msgspec.msgpack.decode(encode(dt.datetime(2024, 7, 1, 12, tzinfo=BERLIN)))
     assert packed[:3] == [11, "datetime", "2024-07-01T12:00:00+02:00"]
 

@@ -277,7 +277,7 @@ def test_what_a_killed_node_has_forked_does_not_keep_its_name(tmp_path):
 
 
 def written(directory, found):
-    """An entry as earlier releases write it, which locks nothing."""
+    """Write an entry as a node does whose file system has no locks."""
     file = directory / f"{found.name}.json"
     file.write_text(json.dumps(asdict(found)))
     return file
@@ -297,7 +297,7 @@ def test_an_entry_that_nobody_locks_is_not_ours_though_it_has_our_number(tmp_pat
     Directory(tmp_path).add(entry("a@127.0.0.1", 2))
 
 
-def test_what_is_written_can_be_read_by_earlier_releases(tmp_path):
+def test_an_entry_is_json_in_a_file_with_the_name_of_its_node(tmp_path):
     Directory(tmp_path).add(entry("a@127.0.0.1"))
     [file] = tmp_path.iterdir()
     assert file.name == "a@127.0.0.1.json"

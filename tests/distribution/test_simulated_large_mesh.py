@@ -6,7 +6,6 @@ from contextlib import closing
 import pytest
 
 from otpy.distribution._machines.handshake_queue import HandshakeQueue
-from otpy.distribution.connection import Connection
 from otpy.distribution.membership import Membership
 from otpy.distribution.transport import Timings
 from otpy.testing import ClusterSimulation
@@ -34,17 +33,8 @@ def test_nodes_that_agree_send_no_lists():
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_failed_links_leave_only_whole_groups_and_all_meet_again(seed, monkeypatch):
+def test_failed_links_leave_only_whole_groups_and_all_meet_again(seed):
     draw, nodes = random.Random(seed), names(11)
-    lists_only = draw.sample(nodes, 3 * (seed % 2))  # as released nodes
-    on_hello = Connection.on_hello
-
-    def without_words(self, rid, hello):
-        on_hello(self, rid, hello)
-        if self.name in lists_only or self.node.name in lists_only:
-            self.understood = ()
-
-    monkeypatch.setattr(Connection, "on_hello", without_words)
     with closing(ClusterSimulation(seed, nodes)) as sim:
         sim.let_pass(1.0)
         one, *others = draw.sample(nodes, 4)

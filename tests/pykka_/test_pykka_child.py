@@ -451,7 +451,6 @@ class Doubler(GenServer[None]):
 
 
 def test_an_actor_that_takes_a_name_itself_gets_it(node: Node) -> None:
-    """As in the released version, whose ``pykka_child`` passed all arguments on."""
     children = [pykka_child(Named, name="given"), pykka_child(Plain, name="plain")]
     tree = supervisor.start_link(children, strategy="one_for_one")
     named = next(row.pid for row in supervisor.which_children(tree) if row.id is Named)

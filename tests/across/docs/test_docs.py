@@ -93,51 +93,18 @@ def test_two_web_workers_of_the_documentation_run_one_job(text: str, tmp_path: P
 
 
 JOB = """
-from otpy import GenServer, Global, Reply, gen_server
+from otpy import GenServer, Global, gen_server
 
 class Reminders(GenServer, name=Global("shop.reminders")):
     @gen_server.request
     def runs(self, runs):
         return runs
 
-    def handle_call(self, request, from_, runs):  # for the recipe of 0.3
-        return Reply(runs)
-
 children = [(Reminders, 7)]
 """
-RECIPE_OF_0_3 = """
-import atexit
-from functools import cache
-from threading import Lock
-
-from flask import Flask
-
-from otpy import CallExit, Global, asgi, gen_server
-
-app = Flask(__name__)
-starting = Lock()
 
 
-@cache
-def start():
-    node = asgi.worker_node("web")()
-    atexit.register(node.stop)  # or the other nodes report this one as lost
-    return node
-
-
-@app.get("/")
-def runs():
-    with starting:
-        node = start()
-    with node.attached():  # otpy's functions use this node inside the block
-        try:
-            return str(gen_server.call(Global("shop.reminders"), "runs", wait=True))
-        except CallExit:
-            return "try again later", 503
-"""
-
-
-@pytest.mark.parametrize("text", [*blocks("wsgi"), pytest.param(RECIPE_OF_0_3, id="0.3")])
+@pytest.mark.parametrize("text", blocks("wsgi"))
 def test_forked_workers_of_the_documentation_call_a_job_beside_them(
     text: str, tmp_path: Path, own_cluster: dict[str, str]
 ) -> None:

@@ -1,11 +1,10 @@
 """Mistakes in the machine of the cluster's names that every search for them must find."""
 
-from collections.abc import Iterable
 from typing import Any
 
 from otpy import Pid
 from otpy.global_._machines import names as g
-from otpy.global_._machines.names import Registration, SyncedClaim
+from otpy.global_._machines.names import Registration
 
 
 class ForgetsNodeDown(g.Names):
@@ -36,8 +35,3 @@ class NeverYields(g.Names):
 class TellsNoWatcher(g.Names):
     def _drop(self, name: Any, pid: Pid, reason: Any) -> g.Effects:
         return [e for e in super()._drop(name, pid, reason) if not isinstance(e, g.Freed)]
-
-
-class KeepsWhatASyncLacks(g.Names):
-    def _synced(self, sender: str, claims: Iterable[SyncedClaim]) -> g.Effects:
-        return super()._synced("nobody", claims)

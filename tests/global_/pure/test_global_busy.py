@@ -2,7 +2,7 @@
 
 As in ``test_global.py``, but each server has a mailbox and reads it late. So it may answer for a
 session that is over, while the next one is up already or has yet to begin. What it sends then is
-lost, but on a node of the first release, where it reaches the next session.
+lost.
 """
 
 from collections import deque
@@ -13,22 +13,19 @@ import pytest
 from otpy.global_._machines import names as g
 from otpy.global_._machines.names import Ask, ClaimResult, Grant, Registration
 from otpy.terms.pid import Pid, Ref
-from tests.global_.pure.global_mistakes import KeepsWhatASyncLacks
 from tests.global_.pure.network import NODES, Network, received
 
 
 class BusyServers(Network):
-    """``loose`` are the nodes whose messages are not bound to the session of which they read."""
+    """With ``keeps_late``, a message for a session that is over reaches the next one."""
 
-    def __init__(
-        self, seed: int, machine: type[g.Names] = g.Names, loose: tuple[str, ...] = ()
-    ) -> None:
-        self.loose = loose
+    def __init__(self, seed: int, keeps_late: bool) -> None:
+        self.keeps_late = keeps_late
         self.boxes: dict[str, deque[Any]] = {name: deque() for name in NODES}
         self.sessions: dict[frozenset[str], int] = {}  # how many have ended
         self.read: dict[tuple[str, str], int] = {}  # the session that a node's server believes in
         self.early: dict[tuple[str, str], deque[Any]] = {}  # what waits for the next session
-        super().__init__(seed, machine)
+        super().__init__(seed, g.Names)
 
     def up(self, one: str, other: str) -> None:
         if (one, other) in self.links:
@@ -66,7 +63,7 @@ class BusyServers(Network):
 
     def send(self, node: str, peer: str, message: g.Message) -> None:
         present = self.sessions[frozenset((node, peer))]
-        if node not in self.loose and self.read[node, peer] != present:
+        if not self.keeps_late and self.read[node, peer] != present:
             return
         link = self.links.get((node, peer))
         if link is None:
@@ -109,39 +106,27 @@ class BusyServers(Network):
                 self.do(node, machine.message(sender, received(message)))
 
 
-def play(seed: int, machine: type[g.Names] = g.Names, loose: tuple[str, ...] = ()) -> None:
-    network = BusyServers(seed, machine, loose)
-    for _ in range(60):
-        network.step()
-    network.check()
-
-
-def failures(count: int, machine: type[g.Names], loose: tuple[str, ...]) -> list[str]:
-    found: list[str] = []
-    for seed in range(count):
+def play(seeds: int, *, keeps_late: bool = False) -> None:
+    for seed in range(seeds):
+        network = BusyServers(seed, keeps_late)
         try:
-            play(seed, machine, loose)
+            for _ in range(60):
+                network.step()
+            network.check()
         except AssertionError as error:
-            found.append(f"seed {seed}: {error}")
-    return found
+            error.add_note(f"seed {seed}")
+            raise
 
 
-@pytest.mark.parametrize("loose", [(), ("a",), ("c",)], ids=["none", "a", "c"])
-def test_all_nodes_agree_on_living_holders_though_their_servers_were_busy(
-    loose: tuple[str, ...],
-) -> None:
-    assert failures(300, g.Names, loose) == []
-
-
-@pytest.mark.full_run
-def test_a_claim_that_outlives_its_session_is_found() -> None:
-    assert failures(100, KeepsWhatASyncLacks, ("a",)) != []
+def test_all_nodes_agree_on_living_holders_though_their_servers_were_busy() -> None:
+    play(300)
 
 
 @pytest.mark.full_run
 def test_what_is_sent_late_must_be_lost() -> None:
     """Where no node binds its messages to a session, no machine can put all of it right."""
-    assert failures(100, KeepsWhatASyncLacks, NODES) != []
+    with pytest.raises(AssertionError):
+        play(1000, keeps_late=True)
 
 
 def test_a_standby_asks_again_if_only_the_dead_stand_in_its_way() -> None:
