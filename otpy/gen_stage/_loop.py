@@ -38,7 +38,6 @@ from otpy.gen_stage._items import (
     Subscribing,
 )
 from otpy.gen_stage._messages import Ask, Cancel, Closed, Drain, Events, Flush, Leave, Subscribe
-from otpy.gen_stage._messages import Subscription as Subscription  # where old pickles look for it
 from otpy.gen_stage._results import Consumer, Emit, Manual, Producer, ProducerConsumer
 from otpy.gen_stage._subscriptions import Upstream
 from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain, ReadAgain

@@ -51,13 +51,11 @@ from otpy.ra._answers import (
     own_copy,
     send_if_connected,
 )
-from otpy.ra._answers import Rejected as Rejected  # where old pickles look for it
 from otpy.ra._applier_messages import AuxCommand, Batch, Event, FailCommand, Lead, Query
 from otpy.ra._backlog import Backlog, Writable
 from otpy.ra._checkpoints import Checkpoints
 from otpy.ra._copies import Copies
 from otpy.ra._effects import Effects
-from otpy.ra._effects import MachineEvent as MachineEvent  # where old pickles look for it
 from otpy.ra._formats import Origin
 from otpy.ra._immutable import is_immutable
 from otpy.ra._machines.commands import BOOKKEEPING, Command, read_verdict

@@ -21,7 +21,6 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_a, same
 from otpy.testing._timeouts import CONFIGURED as CONFIGURED
 from otpy.testing._timeouts import TIMEOUTS as TIMEOUTS
-from otpy.testing._timeouts import Timeouts as Timeouts
 
 # Waiting for a condition.
 

@@ -454,7 +454,7 @@ def test_a_node_is_not_ready_before_it_has_met_the_others(tmp_path, monkeypatch)
     def meet(node, *_):
         seen.append((overview(node)["state"], sample(node, "otpy_ready")))
 
-    monkeypatch.setattr(start, "meet", lambda node, *_: node.run(meet, node))
+    monkeypatch.setattr(start, "meet", lambda mesh, _: mesh.node.run(meet, mesh.node))
     with start_node("a@127.0.0.1", directory=tmp_path, cookie=COOKIE) as node:
         assert seen == [("starting", 0)]
         assert sample(node, "otpy_ready") == 1

@@ -344,5 +344,3 @@ def test_entries_by_position_are_replaced_before_the_fields_can_change_places(pr
     assert programs.ask("a", ORDER.format("")) == 5
     programs.deploy("a", WITH_NOTE, kill=True)
     programs.awaits("a", [[0, 995], [2, 5], [2, 5]], "shop.plain(state)")
-    programs.deploy("a", ORDERS, otpy=RELEASES["0.2"])
-    eventually(lambda: "newer_otpy:raft_format_2" in programs.log("a"))

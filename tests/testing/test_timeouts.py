@@ -9,7 +9,7 @@ from otpy.runtime._current import current
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import aio as awaited
 from otpy.testing import assert_receive, eventually, refute_receive
-from otpy.testing.assertions import Timeouts
+from otpy.testing._timeouts import Timeouts
 
 TESTS = """
     import time

@@ -21,7 +21,7 @@ Only a confirmed claim can take a name from its holder.
 | a local process ends           | withdraw its claims                                          |
 | node up                        | send it our claims; ask it about the unconfirmed ones        |
 | node down                      | forget its claims                                            |
-| a node sends all its claims    | forget its other claims: they belong to an earlier session   |
+| a node sends all its claims    | forget its other claims: the two servers have begun anew     |
 | the last claim on a name ends  | notify the watchers of the name                              |
 | another claim on our name      | the resolver of the claim that sorts first decides           |
 
@@ -483,7 +483,7 @@ class Names(msgspec.Struct):
                 assert_never(message)
 
     def _synced(self, sender: str, claims: Iterable[SyncedClaim]) -> Effects:
-        """Take over all claims of a node; what it sent before belongs to an earlier session."""
+        """Take over all claims of a node, in place of those that it has sent before."""
         effects = self._forget_peer(sender, claims)
         for name, pid, resolver in claims:
             self._put(name, pid, resolver)

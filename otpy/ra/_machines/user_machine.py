@@ -34,8 +34,6 @@ from msgspec.structs import force_setattr
 
 from otpy.ra._code_digest import source_digests
 from otpy.ra._machines.commands import BOOKKEEPING, Command, marked, unmarked
-from otpy.ra._machines.commands import read_command as read_command
-from otpy.ra._machines.commands import write_command as write_command
 from otpy.ra._machines.comparison import Unconfirmed
 from otpy.ra._machines.epochs import Epochs, index_of
 from otpy.ra._machines.messages import pack

@@ -140,3 +140,13 @@ def test_a_standby_asks_again_if_only_the_dead_stand_in_its_way() -> None:
     assert again == [g.Send("a", Ask(7, told))]
     machine.message("a", Grant(7, True, ()))
     assert g.Answer(7, True, name="x") in machine.message("a", ClaimResult(7, True, ()))
+
+
+def test_a_second_sync_of_a_node_replaces_its_claims() -> None:
+    """Two name servers may begin anew within one session, as after the restart of one."""
+    names = g.Names("a")
+    names.node_up("b")
+    kept, dropped = (g.SyncedClaim(name, Pid(1, "b", 1, 1), None) for name in ("kept", "dropped"))
+    names.message("b", g.Sync((kept, dropped)))
+    names.message("b", g.Sync((kept,)))
+    assert [*names.table] == ["kept"]

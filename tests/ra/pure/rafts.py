@@ -14,6 +14,7 @@ from types import SimpleNamespace
 import msgspec
 
 from otpy.ra._addresses import Addresses
+from otpy.ra._machines.commands import Command, read_command, write_command
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import (
@@ -44,7 +45,7 @@ from otpy.ra._machines.state import (
     Timings,
     Write,
 )
-from otpy.ra._machines.user_machine import Command, Machine, Replicated, read_command, write_command
+from otpy.ra._machines.user_machine import Machine, Replicated
 
 from .linearizable import linearizable, observed, register
 
