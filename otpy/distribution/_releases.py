@@ -49,7 +49,7 @@ class Releases:
 
     def finish_start(self) -> None:
         """Raise ``NodeError`` if the node must not start. A later conflict may stop it."""
-        self._has_started = True
+        self._has_started = self.conflict is None  # first, because a conflict may come meanwhile
         if self.conflict is not None:
             raise NodeError(self.conflict)
 
@@ -57,7 +57,8 @@ class Releases:
 
     def refuses(self, rid: bytes, hello: handshake.Hello) -> bool:
         """Refuse the hello of a node that is too old, and return whether that was necessary."""
-        if not is_too_old(version := hello.release or _latest_possible(hello)):
+        version = hello.release or _latest_possible(hello)
+        if not is_too_old(version):
             return False
         mesh = self.mesh
         why = self.too_old(hello.name, version)
@@ -93,6 +94,6 @@ class Releases:
 def _latest_possible(hello: handshake.Hello) -> str:
     """Return the latest release that can have sent a hello without a version.
 
-    The hellos of 0.7 to 0.9 are alike, so a starting node asks these nodes: ``cluster/start.py``.
+    The hellos of 0.7 to 0.9 are alike, so ``cluster/start.py`` asks such a node for its version.
     """
     return "0.9" if "exits" in hello.understood else "0.6 or earlier"

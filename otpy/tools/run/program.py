@@ -301,10 +301,9 @@ class Program(Host):
                     return self._failed(what)
                 case _:
                     code = self._stop()
-                    if self.node is not None and isinstance(self.node.stopping.reason, NodeError):
-                        return self._say(
-                            ENDED, f"the node has stopped: {self.node.stopping.reason}"
-                        )
+                    reason = self.node and self.node.stopping.reason
+                    if isinstance(reason, NodeError):
+                        return self._say(ENDED, f"the node has stopped: {reason}")
                     if is_shutdown(what) and not self.causes.gave_up:
                         return code
                     why = self.causes.text or one_line(shown_reason(what))
