@@ -43,7 +43,7 @@ class _WithReply:
         return generic.__class_getitem__((*given, Any) if lacks_reply else given)
 
 
-class Ok(msgspec.Struct, Generic[S_co], gc=False):
+class Ok(msgspec.Struct, Generic[S_co]):
     """What ``init`` returns when the server can start: ``Ok(state)`` gives it its first state.
 
     With ``continue_=value``, the server calls ``handle_continue(value, state)`` before it handles
@@ -61,7 +61,7 @@ class Ok(msgspec.Struct, Generic[S_co], gc=False):
     hibernate: bool = False
 
 
-class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
+class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co]):
     """A result that answers the call with ``reply``, and replaces the state with ``state``.
 
     If you leave ``state`` out, the state stays as it is. The other options are those of ``Ok``. In
@@ -75,7 +75,7 @@ class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
     hibernate: bool = False
 
 
-class NoReply(msgspec.Struct, Generic[S_co], gc=False):
+class NoReply(msgspec.Struct, Generic[S_co]):
     """A result that sends no reply, and replaces the server's state if you give a ``state``.
 
     A caller keeps waiting, and you can answer later with ``gen_server.reply``. The other options
@@ -88,7 +88,7 @@ class NoReply(msgspec.Struct, Generic[S_co], gc=False):
     hibernate: bool = False
 
 
-class Stop(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
+class Stop(msgspec.Struct, _WithReply, Generic[S_co, R_co]):
     """A result that ends the server with the exit reason ``reason``, such as "normal".
 
     The server first runs ``terminate``, with ``state`` if you give one. It then sends ``reply`` to
@@ -122,7 +122,7 @@ CallResult = (
 Next = NoReply[S] | Stop[S] | Awaitable[NoReply[S] | Stop[S] | Awaitable[Any] | None] | None
 
 
-class Done(msgspec.Struct, Generic[S], frozen=True, gc=False):
+class Done(msgspec.Struct, Generic[S], frozen=True):
     """The outcome of a task whose function has returned ``value``.
 
     You get it from functions such as ``task.async_stream``, ``task.yield_`` and ``task.shutdown``.
@@ -132,7 +132,7 @@ class Done(msgspec.Struct, Generic[S], frozen=True, gc=False):
     value: S
 
 
-class Exited(msgspec.Struct, frozen=True, gc=False):
+class Exited(msgspec.Struct, frozen=True):
     """The outcome of a task that has ended without a result.
 
     ``reason`` is the task's exit reason, such as a ``Crash`` if its function raised an exception.

@@ -83,7 +83,7 @@ class Ask(msgspec.Struct, Notice, frozen=True, gc=False):
     held: int = 0
 
 
-class Events(msgspec.Struct, Notice, frozen=True, gc=False):
+class Events(msgspec.Struct, Notice, frozen=True):
     """Events of a subscription. With ``alone`` each is to be handled in a list of its own."""
 
     ref: Ref

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 
 else:  # the fields of a subclass would come after ``state``
 
-    class Emit(msgspec.Struct, Generic[S], gc=False):
+    class Emit(msgspec.Struct, Generic[S]):
         """The result with which a callback sends ``events`` to the stage's consumers.
 
         Every callback except ``init`` and ``terminate`` may return it. ``state`` is the stage's

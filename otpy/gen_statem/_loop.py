@@ -52,7 +52,7 @@ from otpy.terms.values import is_tuple, type_of
 CAST, INFO = types.Cast(), types.Info()
 
 
-class TimeIsUp(msgspec.Struct, frozen=True, gc=False):
+class TimeIsUp(msgspec.Struct, frozen=True):
     """The message that the timer of a timeout puts into the mailbox."""
 
     type: types.TimeoutType

@@ -43,7 +43,7 @@ from otpy.runtime.signal_handlers import raise_if_from_handler
 # change, a handler may corrupt a frame. Check with tests/peer/test_signal_handlers.py.
 
 
-class _Piece(msgspec.Struct, gc=False):
+class _Piece(msgspec.Struct):
     """The data for one system call."""
 
     data: Any

@@ -86,7 +86,7 @@ class Shared:
 Part = bytes | bytearray | Shared  # an array has one of the last two
 
 
-class Packed(msgspec.Struct, gc=False):
+class Packed(msgspec.Struct):
     """An encoded value with its long buffers. It shares no mutable memory with the original."""
 
     data: Pickle | bytes  # bytes are the codec's: scalars, or another node's request to a peer
@@ -156,7 +156,7 @@ def or_text(value: Any, max_bytes: int | None = None) -> Any:
     return text if is_heavy(value) else or_else(value, text, loaded, max_bytes)
 
 
-class Frame(msgspec.Struct, gc=False):
+class Frame(msgspec.Struct):
     """A frame that has arrived. The receiver must close ``fds``."""
 
     head: list[Any]

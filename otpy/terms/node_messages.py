@@ -15,9 +15,7 @@ from otpy.terms.typed_decoding import converter
 from otpy.terms.values import is_tuple
 
 
-class NodeMessage(
-    msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True
-):
+class NodeMessage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The base class of the messages; each class has a tag of its own."""
 
     def to_tuple(self) -> tuple[Any, ...]:

@@ -29,7 +29,7 @@ class From(msgspec.Struct, frozen=True, gc=False):
         return self.pid.request(self.tag)
 
 
-class Message(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
+class Message(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """A message for a process, a local name on a node, or an alias."""
 
     sender: Pid
@@ -60,7 +60,7 @@ class UnlinkAckSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, ta
     id: int
 
 
-class ExitSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=3):
+class ExitSignal(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """An exit signal: of a broken link if ``link``, otherwise of ``process.exit(pid, reason)``."""
 
     sender: Pid
@@ -69,7 +69,7 @@ class ExitSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=3):
     link: bool
 
 
-class MonitorSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=4):
+class MonitorSignal(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Monitor ``dest`` from ``sender``. If ``dest`` is not alive, the answer is a down "noproc"."""
 
     sender: Pid
@@ -77,7 +77,7 @@ class MonitorSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=
     ref: Ref
 
 
-class DemonitorSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=5):
+class DemonitorSignal(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Remove the monitor ``ref`` of ``sender``."""
 
     sender: Pid
@@ -85,7 +85,7 @@ class DemonitorSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, ta
     ref: Ref
 
 
-class DownSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=6):
+class DownSignal(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The process that ``dest`` monitors by ``ref`` has ended.
 
     ``dead`` is that process, if there was one and its end is known.
@@ -97,7 +97,7 @@ class DownSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=6):
     dead: Pid | None = None
 
 
-class CallSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=7):
+class CallSignal(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """A behaviour's call: a request and a monitor in one signal.
 
     ``ref`` is an alias that accepts one answer, a ``ReplySignal``. ``trace`` is the context of a
@@ -112,7 +112,7 @@ class CallSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=7):
     trace: Any = None
 
 
-class ReplySignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=8):
+class ReplySignal(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """The answer to a call. ``value`` is the reply if ``ok``, otherwise the exit reason.
 
     ``dead`` is the process whose end caused the exit reason, if any.
@@ -125,7 +125,7 @@ class ReplySignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=8)
     dead: Pid | None = None
 
 
-class CancelCallSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=9):
+class CancelCallSignal(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """The caller no longer waits for ``ref``, so the server removes its monitor."""
 
     sender: Pid
@@ -133,7 +133,7 @@ class CancelCallSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, t
     ref: Ref
 
 
-class CastSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=10):
+class CastSignal(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """A behaviour's cast; ``trace`` is as in ``CallSignal``."""
 
     sender: Pid
@@ -142,7 +142,7 @@ class CastSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=10)
     trace: Any = None
 
 
-class SpawnSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=11):
+class SpawnSignal(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """Start a process on the node ``dest.node``. ``args`` is ``(function, arguments)``.
 
     ``dest.name`` is not used. The answer is a ``SpawnedSignal``. ``link`` and ``monitor`` take
@@ -159,7 +159,7 @@ class SpawnSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=11
     trace: Any = None
 
 
-class SpawnedSignal(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=12):
+class SpawnedSignal(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The answer to a spawn: the pid, or the reason for the failure."""
 
     dest: Pid

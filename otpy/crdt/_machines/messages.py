@@ -59,7 +59,7 @@ class Update(NodeMessage, frozen=True, tag="update"):
     blocks: list[bytes]
 
 
-class Rows(msgspec.Struct, array_like=True, gc=False):
+class Rows(msgspec.Struct, array_like=True):
     """A block: one column for each part of a row and of its version."""
 
     keys: list[BlockKey]

@@ -47,7 +47,7 @@ class Deleted:
 DELETED: Any = Deleted()  # the value of a delete
 
 
-class Version(msgspec.Struct, frozen=True, eq=False, gc=False):
+class Version(msgspec.Struct, frozen=True, eq=False):
     """The value that one event has given to a key. Versions of the same event are equal."""
 
     replica: Pid
