@@ -1,12 +1,15 @@
 """A stored value holds an object wherever the original held it."""
 
 import dataclasses
+import gc
 import os
 import subprocess
 import sys
+import weakref
 from collections import deque
 from random import Random
 
+import msgspec
 import pytest
 
 from otpy import NotSendable
@@ -108,6 +111,18 @@ def test_such_instances_may_hold_each_other_directly():
     first.roads = (Town("second", (first,)),)
     for back in (again(first), again(first.roads)[0].roads[0]):
         assert back.roads[0].roads[0] is back
+
+
+class Ring(msgspec.Struct, weakref=True):
+    next: object = None
+
+
+def test_the_collector_frees_a_cycle_of_structs_that_was_read():
+    ring = Ring()
+    ring.next = ring
+    copy = weakref.ref(decode_exact(encode_stored(ring)))
+    gc.collect()
+    assert copy() is None
 
 
 def test_a_cycle_that_could_not_be_read_is_refused_by_the_writer():

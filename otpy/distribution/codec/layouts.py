@@ -288,7 +288,11 @@ class StructLayout(Layout):
 
     def blank(self) -> Any:
         """Return an instance with None in each field."""
-        return self.make(*[None] * len(self.names))
+        # msgspec hides a struct of scalars from the garbage collector, and ``fill`` would not undo
+        # that. So the fields first hold something that is not a scalar.
+        made = self.make(*[self.kind] * len(self.names))
+        self.fill(made, [None] * len(self.names))
+        return made
 
     def fill(self, blank: Any, values: Sequence[Any]) -> None:
         """Set the fields of an instance from ``blank``."""
