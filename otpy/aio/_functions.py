@@ -120,7 +120,10 @@ async def call(
     me.reply = None
     if ok and type(value) is not Failure:
         return value
-    raise call_exit(value, server, request, timeout)
+    try:
+        raise call_exit(value, server, request, timeout)
+    finally:
+        del value  # it may hold the error, whose traceback has this frame
 
 
 @overload

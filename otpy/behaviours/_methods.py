@@ -17,6 +17,7 @@ from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.logger import logger
+from otpy.runtime.source_lines import drop_old_raises
 from otpy.terms._advice import OPTIONAL_CALLBACKS
 from otpy.terms.errors import BadArgument
 from otpy.terms.handover import Failure, Unhandled
@@ -326,7 +327,7 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
     try:
         result = method.function(server, state, **arguments)
     except method.raises as error:
-        result = Failure(error)
+        return _failed(error) if check is None else check.passed(_failed(error))
     kind = type_of(result)
     if kind is CoroutineType:
         result = _awaited(host, method, result)
@@ -334,17 +335,22 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
     if kind is Ok or kind is GeneratorType or kind is AsyncGeneratorType:
         _warn_of_reply(host, method, result)
     if kind not in server._otpy_results:
-        if from_ is NOBODY and kind is not Failure and check is None:
+        if from_ is NOBODY and check is None:
             return None
         result = Reply(result)
     return result if check is None else check.passed(result)
+
+
+def _failed(error: Exception) -> Reply[Any]:
+    drop_old_raises(error)
+    return Reply(Failure(error))
 
 
 async def _awaited(host: Any, method: RequestMethod[Any, ..., Any], result: Any) -> Any:
     try:
         result = await result
     except method.raises as error:
-        return Reply(Failure(error))
+        return _failed(error)
     if type(result) in (Ok, GeneratorType, AsyncGeneratorType):
         _warn_of_reply(host, method, result)
     return result if type(result) in host.module._otpy_results else Reply(result)
@@ -383,7 +389,10 @@ def cast_method(host: Any, request: MethodCall, state: Any, /) -> Any:
         return None
     if type(result) is CoroutineType:
         return _awaited_without_reply(request, result)
-    return _without_reply(request, result)
+    try:
+        return _without_reply(request, result)
+    finally:
+        del result  # it may hold an error, whose traceback leads to this frame
 
 
 async def _awaited_without_reply(request: MethodCall, result: Any) -> Any:

@@ -231,6 +231,7 @@ class Loop(BehaviourLoop):
             proc.handling = None
             if result.continue_ is not UNSET:
                 return self.go_on(result.continue_)
+            del result  # it may hold an error, whose traceback leads to this frame
             return None
         if self.is_async and is_awaitable(result):
             return self._awaited(result, item, self._call_done)

@@ -62,6 +62,14 @@ class TimeIsUp(msgspec.Struct, frozen=True):
 BAD_RESULTS = ("bad_return_from_state_function", "bad_state_enter_return_from_state_function")
 
 
+def _accepts(is_task: bool, module: Any) -> bool:
+    """Return whether a class may become the callback module; an async class needs a task."""
+    if not (isinstance(module, type) and issubclass(module, CallbackModule)):
+        return False
+    mode = getattr(module, "callback_mode", None)
+    return mode is not None and (is_task or not module._otpy_is_async)
+
+
 class StatemLoop(BehaviourLoop):
     """The loop of one state machine."""
 
@@ -139,16 +147,10 @@ class StatemLoop(BehaviourLoop):
 
     def enter(self, ok: types.Ok[Any, Any]) -> Any:
         """Begin with the state, data and actions of ``ok``."""
-        self.engine = Statem(ok.state, ok.data, type_of(self.module), self._accepts)
+        accepts = partial(_accepts, self.is_async)  # a method would form a cycle with the engine
+        self.engine = Statem(ok.state, ok.data, type_of(self.module), accepts)
         self.answer_starter(True, self.proc.pid)
         return self._perform(self.engine.start(ok.actions, self._now()))
-
-    def _accepts(self, module: Any) -> bool:
-        """Return whether a class may become the callback module; an async class needs a task."""
-        if not (isinstance(module, type) and issubclass(module, CallbackModule)):
-            return False
-        mode = getattr(module, "callback_mode", None)
-        return mode is not None and (self.is_async or not module._otpy_is_async)
 
     # One item.
 

@@ -5,6 +5,7 @@ argument of ``continue_``, which stay here.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours._callback_module import instance_of
@@ -82,11 +83,9 @@ class Callbacks:
             return (UNREADABLE,), pack(str(error))
         assert talk.pid is not None
         from_ = From(Pid(*caller[1:]), int(tag, 16), talk.pid)
-        if type(request) is MethodCall:
-            result = self._run(call_method, self, request, from_, self.state)
-        else:
-            result = self._run(self.module.handle_call, request, from_, self.state)
-        return self._result(result, (Reply, NoReply, Stop))
+        is_method = type(request) is MethodCall
+        callback = partial(call_method, self) if is_method else self.module.handle_call
+        return self._result(self._run(callback, request, from_, self.state), (Reply, NoReply, Stop))
 
     def message(self, talk: Conversation, value: Packed, callback: str) -> Result:
         """Call ``handle_cast`` or ``handle_info``."""

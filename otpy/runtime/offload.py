@@ -62,19 +62,18 @@ class Pool:
             self._jobs.put(job)
             return
         try:
-            threading.Thread(target=self._main, args=(job,), name=self.name, daemon=True).start()
+            threading.Thread(target=self._main, args=([job],), name=self.name, daemon=True).start()
             grow_futex_table()
         except BaseException as error:
             recover_from_thread_start(error)
             raise
 
-    def _main(self, first: Callable[[], None]) -> None:
-        first()
+    def _main(self, first: list[Callable[[], None]]) -> None:
+        first.pop()()  # a ``Thread`` keeps its arguments, but the job's data must be freed
         with self._lock:
             if self._stopped:
                 return
             self._idle += 1
-        del first  # its data can be freed while the thread waits
         while True:
             try:
                 job = self._jobs.get(timeout=IDLE_TIMEOUT)

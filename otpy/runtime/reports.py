@@ -18,7 +18,7 @@ from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.process_state import NO_LOOP, Process, behaviour_of
 from otpy.runtime.signal_handlers import raise_if_from_handler
-from otpy.runtime.source_lines import Steps, places, steps_of
+from otpy.runtime.source_lines import Steps, drop_old_raises, places, steps_of
 from otpy.terms._advice import ENDED_WITH_BLOCK
 from otpy.terms.errors import CallExit, ProcessExit
 from otpy.terms.names import Via
@@ -423,6 +423,7 @@ def reason_of(error: BaseException) -> Any:
         return error.reason
     if isinstance(error, CallExit):
         return error.exit_reason
+    drop_old_raises(error)
     return Crash.of(error)
 
 

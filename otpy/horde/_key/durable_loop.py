@@ -547,7 +547,10 @@ class DurableLoop(KeyLoop):
         result = self.completed(handler(request, from_, state))
         if self.is_async and is_awaitable(result):
             return self._take_awaited_reply(from_, result)
-        return self._take_reply(from_, result)
+        try:
+            return self._take_reply(from_, result)
+        finally:
+            del result  # it may hold an error, whose traceback leads to this frame
 
     async def _take_awaited_reply(self, from_: From, result: Any) -> Any:
         return self._take_reply(from_, await result)

@@ -162,7 +162,10 @@ class KeyWatchers:
 
         self.reading = request
         result = loop.completed(call_method(loop, call, None, state))
-        return finish_later(result) if is_awaitable(result) else finish(result)
+        try:
+            return finish_later(result) if is_awaitable(result) else finish(result)
+        finally:
+            del result  # it may hold an error, whose traceback leads to this frame
 
     def _answer(self, request: bytes, result: Any) -> None:
         loop = self.loop

@@ -171,7 +171,10 @@ class KeyRequest:
         error = NotHandledTimeout("timeout", self.called)
         error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
         error.final = True  # keeps ``call_waiting`` from trying again
-        raise error
+        try:
+            raise error
+        finally:
+            del error  # its traceback has this frame
 
     def _error(self, failure: Any) -> Exception:
         if not is_tuple(failure):
