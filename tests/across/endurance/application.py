@@ -4,13 +4,17 @@ Its processes record what they did, and ``promises.py`` says what must hold.
 """
 
 import asyncio
+import gc
+import itertools
 import os
 import sqlite3
 import time
+from functools import partial
 from pathlib import Path
 
 from otpy import (
     At,
+    ChildSpec,
     Cron,
     GenServer,
     GenStage,
@@ -39,6 +43,7 @@ from otpy import (
     ra,
     registry,
     self_pid,
+    supervisor,
     task,
     task_supervisor,
 )
@@ -49,6 +54,7 @@ from otpy.horde.registry import Registry as HordeRegistry
 from otpy.runtime._current import current
 from otpy.terms.errors import CallExit, OtpyError
 from otpy.testing import record
+from tests.across.endurance import failures
 
 FOLDER = Path(os.environ["ENDURANCE_FOLDER"])
 PACE = float(os.environ["ENDURANCE_PACE"])  # seconds between two pieces of a process's work
@@ -272,6 +278,7 @@ def raft():
     # hide for an hour whether anything else grows.
     timings = ra.Timings(heartbeat=0.3, election=1.8, snapshot_entries=500)
     machines = {"tally": Tally, "cron": RaftLedger, "elections": ra.Elections}
+    machines["replicated"] = failures.Ledger
     clusters = [ra.ClusterSpec(name, machine, NODES) for name, machine in machines.items()]
     return ra.child_spec(os.environ["ENDURANCE_DISK"], timings=timings, clusters=clusters)
 
@@ -364,6 +371,43 @@ class Calling(Worker):
         dynamic_supervisor.terminate_child("guests", pid)
         if answer != self.rounds or registry.lookup("visitors", self.rounds):
             record("visitor_left_behind", number=self.rounds)
+
+
+# Requests that fail.
+
+
+class Failing(Worker):
+    """Lets requests fail in every way, at one kind of server after the other."""
+
+    def work(self):
+        turn, number = divmod(self.rounds - 1, len(failures.KINDS))
+        kind = [*failures.KINDS][number]
+        names = [kind]
+        if kind in failures.ON_ANY_NODE:
+            names.append(At(kind, OTHERS[turn % 2]))
+        ways = ["timed_out", "cancelled", "refused", "refused", "refused"]
+        if turn % EVERY == 0:  # not always, because a restart frees what the server has kept
+            ways.append("crashed")
+        for way, name in itertools.product(ways, names):
+            request = failures.KINDS[kind].send, name, way
+            if way == "cancelled":
+                task.await_(task.async_(failures.attempt_async, *request), None)
+            else:
+                failures.attempt(*request)
+        record("failed", server=kind, count=len(ways) * len(names))
+        if self.rounds % EVERY == 0:
+            gc.collect()
+            record("kept", count=failures.parcels_left())
+
+
+def failing_servers():
+    """Return a supervisor of every kind of server. ``raft`` has the members of the Raft machine."""
+    kinds = {name: kind for name, kind in failures.KINDS.items() if name != "replicated"}
+    servers = [
+        supervisor.child_spec(kind.child(name, FOLDER), id=name) for name, kind in kinds.items()
+    ]
+    start = partial(supervisor.start_link, max_restarts=1000)
+    return ChildSpec("failing servers", (start, (servers,)), type="supervisor")
 
 
 # Messages to all nodes.
@@ -482,4 +526,6 @@ def children():
         ),
         (Calling, None),
         (News, None),
+        failing_servers(),
+        (Failing, None),
     ]

@@ -11,11 +11,13 @@ from statistics import median
 
 from otpy.testing._drill_node import LOGGED
 from otpy.testing.records import Records
+from tests.across.endurance.failures import PLANNED
 
 AFTERWARDS = 8.0  # seconds after a disturbance in which a late error may belong to it
 STRICT = ("ByQuorum", "ByRaft")  # elections with never more than one valid lease
 STALL = 30.0  # seconds without work that count as a fault
 JOB_EVERY = 5  # seconds between two slots of each job
+MAX_KEPT = 10  # failed requests in a node's memory; a server or a connection may keep its latest
 
 LONG = 600.0  # seconds; the growth of a shorter life says nothing
 # What a process may grow by from the first to the last third of its life after the warm-up.
@@ -107,6 +109,12 @@ def calls(facts):
     return sum(fact["count"] for fact in facts["called"]), wrong
 
 
+def failures(facts):
+    """A request that is refused, crashes, times out or is cancelled does not stay in memory."""
+    wrong = [short(fact) for fact in facts["kept"] if fact["count"] > MAX_KEPT]
+    return sum(fact["count"] for fact in facts["failed"]), wrong
+
+
 def news(facts):
     """A subscriber gets all messages in order, and misses some only during a disturbance."""
     wrong = [short(fact) for fact in facts["repeated"]]
@@ -191,7 +199,8 @@ def looks(facts):
 def errors(facts):
     """A node logs errors only when the cluster is disturbed."""
     severe = [fact for fact in facts[LOGGED] if fact["level"] != "WARNING"]
-    return len(facts[LOGGED]), [short(fact) for fact in severe if facts.calm(fact["at"])]
+    unplanned = [fact for fact in severe if PLANNED not in fact["text"]]
+    return len(facts[LOGGED]), [short(fact) for fact in unplanned if facts.calm(fact["at"])]
 
 
 # Growth.
@@ -235,6 +244,7 @@ PROMISES = [
     steady_leaders,
     commands,
     calls,
+    failures,
     news,
     sessions,
     pipeline,

@@ -9,6 +9,7 @@ import pytest
 from otpy.testing._drill_node import LOGGED
 from otpy.testing.records import append
 from tests.across.endurance import promises
+from tests.across.endurance.failures import KINDS
 from tests.across.endurance.nodes import Nodes
 
 PACE = 0.5  # seconds
@@ -23,10 +24,15 @@ def test_every_subsystem_survives_a_kill_a_split_and_a_pause(tmp_path):
         for harm in (nodes.kill, nodes.split, nodes.pause):
             nodes.disturb(harm, 0.5)
         nodes.wait(promises.AFTERWARDS + 2.0)
+        assert nodes.wait(120.0, until=lambda: servers_that_failed(tmp_path) == set(KINDS))
         nodes.finish()
     text, held = promises.report(tmp_path)
     print(text)
     assert held
+
+
+def servers_that_failed(folder):
+    return {fact["server"] for fact in promises.Facts(folder)["failed"]}
 
 
 def led(at, token, node=A, life=1, election="ByRaft"):
@@ -57,6 +63,7 @@ MISTAKES = {
     "a command fails for no reason": (promises.commands, [fact("not_counted", why="timeout")]),
     "a call is handled twice": (promises.calls, [fact("miscounted", to=B, expected=1, count=2)]),
     "a call fails for no reason": (promises.calls, [fact("call_failed", to=B, why="noproc")]),
+    "failed requests stay in memory": (promises.failures, [fact("kept", count=50)]),
     "a message comes twice": (promises.news, [fact("repeated", of=B, last=2, number=2)]),
     "a session forgets": (promises.sessions, [
         fact("handed_off", number=1, count=7), fact("session", 101.0, number=1, count=None)]),
