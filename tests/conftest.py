@@ -26,7 +26,9 @@ UNUSED_PLUGINS = ("django", "huggingface_hub", "hypothesispytest", "randomly", "
 # No deadline for one example: on a busy machine any of them may take long.
 settings.register_profile("otpy", deadline=None, derandomize=not seeds.ARE_FRESH)
 settings.load_profile("otpy")
-pytest.register_assert_rewrite("tests.cron.stored_suite", "tests.election.leader_suite")
+pytest.register_assert_rewrite(
+    "tests.cron.stored_suite", "tests.election.leader_suite", "tests.election.overlap_suite"
+)
 
 
 def pytest_addoption(pluginmanager):

@@ -19,6 +19,8 @@ from tests.election.requester import PATIENCE, Obstacle, Requester
 from tests.helpers.programs import PYTHON, own_home
 from tests.helpers.terminal import Terminal
 
+pytestmark = pytest.mark.always
+
 TTL = 5.0
 FULL_RUN = pytest.mark.full_run
 
@@ -122,7 +124,6 @@ def clock(monkeypatch):
     return made
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("journal", ["DELETE", pytest.param("WAL", marks=FULL_RUN)])
 @pytest.mark.parametrize(
     "what", ["acquire", "renew", "extend", "release", pytest.param("withdraw", marks=FULL_RUN)]

@@ -2,7 +2,7 @@
 
 import sqlite3
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -10,11 +10,15 @@ from unittest.mock import Mock
 import pytest
 
 from otpy import StoreError, StoreRefused, election, supervisor
+from otpy._stores.sqlite import SqliteFile
 from otpy.election import _sqlite_store, in_database
-from otpy.election._sqlite_store import Extensions
+from otpy.election._sqlite_store import Extensions, SqliteStore
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually, suites
+from tests.election.overlap_suite import OverlapSuite
 from tests.helpers.paths import FORMATS
+
+pytestmark = pytest.mark.always
 
 TTL = 5.0
 BRIEFLY = 0.01  # seconds for which a request waits for a lock
@@ -40,11 +44,69 @@ class Server(suites.StoreServer):
         with connect(self.file) as database:
             database.execute("DELETE FROM otpy_elections WHERE name = ?", (name,))
 
+    def seconds_left(self, name):
+        with connect(self.file) as database:
+            query = "SELECT token, until FROM otpy_elections WHERE name = ?"
+            token, until = database.execute(query, (name,)).fetchone()
+        return max(until, Extensions(self.file, name).until(token)) / 1e6 - time.time()
+
 
 class TestStore(suites.ElectionSuite):
     @pytest.fixture
     def server(self, file):
         return Server(file)
+
+
+class SkippingServer(Server):
+    """Also plays the host's clocks, and an application whose transaction ends when time passes."""
+
+    timeout = 0.0  # a request within another one would wait for its lock in vain
+    monotonic = boottime = staticmethod(time.monotonic)
+
+    def __init__(self, file, application):
+        super().__init__(file)
+        self.application = application
+        self.skipped = 0.0
+
+    def unix_time(self):
+        return time.time() + self.skipped
+
+    def seconds_left(self, name):
+        return super().seconds_left(name) - self.skipped
+
+    def let_pass(self, name, seconds):
+        self.application.rollback()
+        self.skipped += seconds
+
+
+class TestOverlaps(OverlapSuite):
+    """In a locked file, each renewal goes to an extension. ``EXCLUSIVE`` also hides the row."""
+
+    @pytest.fixture(params=["unlocked", "IMMEDIATE", "EXCLUSIVE"])
+    def server(self, request, file, application, monkeypatch):
+        renew = SqliteStore.renew
+
+        def renew_while_locked(*arguments):
+            with suppress(sqlite3.OperationalError):  # another request may have the lock
+                application.execute(f"BEGIN {request.param}")
+            try:
+                return renew(*arguments)
+            finally:
+                application.rollback()
+
+        def connect_without_fsync(_):
+            connection = sqlite3.connect(file, timeout=0.0, isolation_level=None)
+            connection.execute("PRAGMA synchronous = OFF")
+            return connection
+
+        application.execute("PRAGMA busy_timeout = 0")
+        if request.param != "unlocked":
+            monkeypatch.setattr(SqliteStore, "renew", renew_while_locked)
+        monkeypatch.setattr(SqliteFile, "_connect", connect_without_fsync)
+        made = SkippingServer(file, application)
+        made.renews_blindly = request.param == "EXCLUSIVE"
+        monkeypatch.setattr(_sqlite_store, "clocks", made)
+        return made
 
 
 @pytest.fixture
@@ -152,6 +214,44 @@ def test_only_a_takeover_needs_the_write_lock(stores, application, clock):
     clock.now += TTL
     with pytest.raises(StoreError, match="does not end its transaction"):
         two.acquire(None, BRIEFLY)
+
+
+@pytest.mark.parametrize("successor", [0, 1], ids=["same", "other"])
+def test_tokens_grow_while_the_clock_goes_back(stores, clock, successor):
+    token = stores[0].acquire(None, BRIEFLY).token
+    stores[0].release(token, BRIEFLY)
+    clock.now -= 100
+    assert stores[successor].acquire(None, BRIEFLY).token > token
+
+
+def test_a_commit_waits_for_the_disk(stores):
+    stores[0].acquire(None, BRIEFLY)
+    with closing(stores[0].file._connect()) as connection:
+        assert connection.execute("PRAGMA synchronous").fetchone() == (3,)  # EXTRA
+
+
+@pytest.mark.linux
+def test_a_link_to_the_file_leads_to_the_same_extensions(stores, application, clock, file):
+    (link := file.with_name("link.db")).symlink_to(file)
+    token = stores[0].acquire(None, BRIEFLY).token
+    application.execute("BEGIN IMMEDIATE")
+    clock.now += TTL - 1
+    stores[0].renew(token, BRIEFLY)
+    clock.now += TTL - 1
+    assert in_database("job", link).store("two", time.time).holder(BRIEFLY) == Holder("one", token)
+
+
+def test_another_election_leaves_an_extension_alone(stores, application, clock, file):
+    other = in_database("other", file, TTL).store("one", clock.unix_time)
+    token = stores[0].acquire(None, BRIEFLY).token
+    assert other.acquire(None, BRIEFLY).token == token
+    application.execute("BEGIN IMMEDIATE")
+    clock.now += TTL - 1
+    stores[0].renew(token, BRIEFLY)
+    application.execute("COMMIT")
+    other.release(token, BRIEFLY)
+    clock.now += TTL - 1
+    assert stores[1].holder(BRIEFLY) == Holder("one", token)
 
 
 def test_a_missing_folder_is_named(tmp_path):

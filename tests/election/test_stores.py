@@ -1,8 +1,9 @@
-"""The suite for stores, on a real server of each."""
+"""The suites for stores, on a real server of each."""
 
 import pytest
 
 from otpy.testing.suites import ElectionSuite
+from tests.election.overlap_suite import OverlapSuite
 from tests.helpers.servers import ORACLE
 
 STORES = ["memory", "etcd", "consul", "postgres", "kubernetes", "redis", "valkey", "mariadb"]
@@ -13,5 +14,5 @@ def server(request, servers):
     return servers(request.param)
 
 
-class TestStore(ElectionSuite):
+class TestStore(ElectionSuite, OverlapSuite):
     pass

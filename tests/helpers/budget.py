@@ -3,6 +3,9 @@
 A test that ``tests/costs.txt`` does not list is cheap or new, so all its cases run. All listed
 tests get the same allowance, the largest that the budget permits, and run as many cases as fit into
 it. The choice depends only on the selected tests and that file, so each run makes the same one.
+
+The tests of ``ElectionSuite`` guard against two leaders, so they count as marked ``always``. They
+cannot have that mark, because users run them in projects that do not know it.
 """
 
 import os
@@ -12,6 +15,7 @@ from zlib import crc32
 
 import pytest
 
+from otpy.testing.suites import ElectionSuite
 from tests.helpers import costs, needs
 
 UNLISTED = 0.012  # CPU seconds for which a case counts if its test is not listed
@@ -96,6 +100,8 @@ class Budget:
         return chosen, total
 
     def is_exempt(self, case):
+        if issubclass(getattr(case, "cls", None) or object, ElectionSuite):
+            return True
         marks = {mark.name for mark in case.iter_markers()}
         return "always" in marks or ("every_case" in marks and self.options.every_test)
 

@@ -1,6 +1,8 @@
-"""Elections in a Raft cluster: the suite that every store passes."""
+"""Elections in a Raft cluster: the suites that every store passes."""
 
 import time
+from contextlib import nullcontext
+from typing import ClassVar
 
 import pytest
 
@@ -17,8 +19,11 @@ from otpy import (
     start_node,
 )
 from otpy import election as elections
+from otpy._system import clocks
+from otpy.runtime._current import current_or_none
 from otpy.testing import eventually
 from otpy.testing.suites import ElectionSuite
+from tests.election.overlap_suite import OverlapSuite
 
 COOKIE = "the cookie of the tests, long enough"
 
@@ -29,15 +34,33 @@ class OnNode:
     def __init__(self, server, made):
         self.server, self.made = server, made
 
+    @property
+    def __class__(self):  # tells the suites whose lines to delay
+        return type(self.made)
+
     def __getattr__(self, name):
         def call(*args):
             try:
-                with self.server.node.attached():
+                with nullcontext() if current_or_none() else self.server.node.attached():
                     return getattr(self.made, name)(*args)
             except NodeStopped as error:  # an elector would have ended with its node
                 raise StoreError("the node is down") from error
 
         return call
+
+
+class TimedElections(ra.Elections):
+    """Notes when each key has changed, because a follower may count the ttl from then."""
+
+    changed_at: ClassVar = {}
+
+    def apply(self, meta, command, state):
+        name = command[1]
+        before = state.get(name)
+        state, reply = super().apply(meta, command, state)
+        if state.get(name) != before:
+            self.changed_at[name] = clocks.boottime()
+        return state, reply
 
 
 class Server:
@@ -48,9 +71,10 @@ class Server:
 
     def __init__(self, folder):
         self.folder = folder
+        self.ttls = {}
         self.start()
         with self.node.attached():
-            ra.start_cluster("elections", ra.Elections, [self.node.name])
+            ra.start_cluster("elections", TimedElections, [self.node.name])
 
     def start(self):
         self.node = start_node("a@127.0.0.1", cookie=COOKIE, directory=self.folder / "nodes")
@@ -71,7 +95,14 @@ class Server:
             ra.restart_server("elections")
 
     def election(self, name, ttl):
+        self.ttls[name] = ttl
         return Election(self, name, ttl)
+
+    def seconds_left(self, name):
+        return TimedElections.changed_at[name] + self.ttls[name] - clocks.boottime()
+
+    def let_pass(self, name, seconds):
+        """Only the clocks of the candidates decide when a key is over."""
 
     def delete_key(self, name):
         with self.node.attached():
@@ -100,7 +131,7 @@ def server(tmp_path_factory):
     running.close()
 
 
-class TestRaft(ElectionSuite):
+class TestRaft(ElectionSuite, OverlapSuite):
     pass
 
 

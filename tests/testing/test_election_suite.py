@@ -1,4 +1,4 @@
-"""``ElectionSuite`` finds the stores in which a late request frees the key, and only those."""
+"""``ElectionSuite`` finds the stores that let two lead, and only those."""
 
 import itertools
 import math
@@ -10,6 +10,7 @@ import pytest
 
 from otpy import StoreError
 from otpy.election.store import Acquired, Holder, Lost, Store, Taken
+from otpy.simulation.scheduler import VirtualClock
 from otpy.testing.suites import _elections
 
 REQUESTS = ["acquire", "renewal", "release", "withdrawal"]
@@ -20,6 +21,7 @@ class Election:
 
     def __init__(self, kind):
         self.kind = kind
+        self.name = "job"
         self.seconds = kind.ttl
         self.numbers = itertools.count(1)
         self.holder = self.session = self.token = None
@@ -48,14 +50,16 @@ class RepeatsToken(Store):
         elif holder.candidate != self.candidate:
             return Taken(0.1)
         key.session = self.new_session(holder is not None)
+        sent = self.now()
         key.until = self.now() + self.ttl
-        return Acquired(self.now(), key.token, key.session)
+        return Acquired(sent, key.token, key.session)
 
     def renew(self, session, timeout):
         if self.holder(timeout) is None or session != self.key.session:
             return Lost("key_gone")
+        sent = self.now()
         self.key.until = self.now() + self.ttl
-        return self.now()
+        return sent
 
     def release(self, session, timeout):
         if session == self.key.session:
@@ -141,11 +145,52 @@ class ShortensKeyAfterLoss(RepeatsToken):
         return super().renew(session, timeout)
 
 
+class CountsFromTheReply(RepeatsToken):
+    def acquire(self, session, timeout):
+        answer = super().acquire(session, timeout)
+        return replace(answer, sent=self.now()) if isinstance(answer, Acquired) else answer
+
+    def renew(self, session, timeout):
+        super().renew(session, timeout)
+        return self.now()
+
+
+class CountsFromALaterLine(RepeatsToken):
+    """Reads another clock than its own, so that only the delays of its lines show the mistake."""
+
+    def work(self):
+        for _ in range(200):
+            pass
+        return _elections.now()
+
+    def acquire(self, session, timeout):
+        answer = super().acquire(session, timeout)
+        return replace(answer, sent=self.work()) if isinstance(answer, Acquired) else answer
+
+    def renew(self, session, timeout):
+        super().renew(session, timeout)
+        return self.work()
+
+
+class PollsItsClock(RepeatsToken):
+    def holder(self, timeout):
+        began = _elections.now()
+        for _ in range(1000):
+            self.now()
+        if _elections.now() > began + timeout:
+            raise StoreError("no answer in time")
+        return super().holder(timeout)
+
+
 @pytest.fixture(autouse=True)
 def virtual_time(monkeypatch):
-    waits = []
-    monkeypatch.setattr(_elections, "now", lambda: sum(waits, 0.0))
-    monkeypatch.setattr(_elections, "time", SimpleNamespace(sleep=waits.append))
+    clock = VirtualClock()
+
+    def sleep(seconds):
+        clock.time += seconds
+
+    monkeypatch.setattr(_elections, "now", clock.now)
+    monkeypatch.setattr(_elections, "time", SimpleNamespace(sleep=sleep))
 
 
 def run_test(kind, what):
@@ -182,3 +227,35 @@ def test_a_store_without_a_ttl_is_skipped(what):
 def test_an_unsafe_store_fails(kind, what):
     with pytest.raises(AssertionError, match="has freed the key of a valid lease"):
         run_test(kind, what)
+
+
+class PlainServer(_elections.StoreServer):
+    election = None
+
+
+@pytest.fixture(params=["plain", "with seconds_left", "own class"])
+def run_slowly(request):
+    def run(kind, what):
+        election = Election(kind)
+        server = SimpleNamespace(silent=1.0) if request.param == "own class" else PlainServer()
+        if request.param == "with seconds_left":
+            server.seconds_left = lambda _: election.until - _elections.now()
+        test = _elections.ElectionSuite().test_a_lease_ends_before_its_key_however_slow_each_step_is
+        test(election, server, election.store("two", _elections.now), what)
+
+    return run
+
+
+@pytest.mark.parametrize("what", ["acquire", "renew"])
+@pytest.mark.parametrize(
+    "kind", [RepeatsToken, NotThreadSafe, BoundToConnection, WaitsForItsOwnKey, PollsItsClock]
+)
+def test_a_safe_store_may_be_slow(run_slowly, kind, what):
+    run_slowly(kind, what)
+
+
+@pytest.mark.parametrize("what", ["acquire", "renew"])
+@pytest.mark.parametrize("kind", [CountsFromTheReply, CountsFromALaterLine])
+def test_a_lease_that_counts_from_a_later_step_fails(run_slowly, kind, what):
+    with pytest.raises(AssertionError, match="the lease outlasts its key"):
+        run_slowly(kind, what)

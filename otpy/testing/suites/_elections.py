@@ -2,12 +2,14 @@
 
 import math
 import secrets
+import sys
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from types import FrameType
 from typing import Any
 
 import pytest
@@ -23,6 +25,9 @@ SPARE_TIME = 20.0  # seconds that a busy machine may add to a wait
 RACERS, RACES = 4, 10
 STEP = 0.05  # seconds between two checks of a wait
 LASTING_TTL = 5.0  # seconds of a term that must not end by itself, even on a busy machine
+LINE_DELAY = 0.001  # seconds before each line of a slow request
+CLOCK_DELAY_SHARE = 2 * MAX_DRIFT  # the share of the ttl before a slow request reads its clock
+LONGEST_DELAY = 3.0  # seconds of all delays of one request
 lasting = pytest.mark.parametrize("ttl", [LASTING_TTL])
 
 
@@ -35,6 +40,14 @@ class StoreServer(ABC):
     @abstractmethod
     def election(self, name: str, ttl: float) -> StoreElection:
         """Return an election on this server, as a user would write it."""
+
+    def seconds_left(self, name: str) -> float | None:
+        """Return the seconds until the key of an election expires, by the server's own record.
+
+        This method is optional. Without it, a rival asks for the key until the lease is over, which
+        takes a ``ttl`` and is less exact.
+        """
+        return None
 
     def delete_key(self, name: str) -> None:
         """Free the key of an election as an operator would, without the holder's help."""
@@ -57,13 +70,15 @@ class StoreServer(ABC):
         pytest.skip("the server has no resume")
 
 
-def wait_until_held(store: Store[Any], seconds: float, session: Any = None) -> Acquired[Any]:
+def wait_until_held(
+    store: Store[Any], seconds: float, session: Any = None, timeout: float = 1.0
+) -> Acquired[Any]:
     """Ask as the elector does, until the store gives the key; return the answer."""
     until = now() + seconds + SPARE_TIME
     while True:
         answer: Acquired[Any] | Taken[Any]
         try:
-            answer = store.acquire(session, 1.0)
+            answer = store.acquire(session, timeout)
         except StoreError:
             if now() > until:
                 raise
@@ -104,14 +119,37 @@ def check_lease_outlasts(
     with suppress(StoreError):  # nobody waits for the answer to a late request
         late_request()
     until = sent + election.seconds * (1 - MAX_DRIFT)
+    check_rival_waits(rival, until, "a late request has freed the key of a valid lease")
+
+
+def check_rival_waits(rival: Store[Any], until: float, mistake: str) -> None:
+    """Check that the store refuses a rival until a lease ends."""
     session = None
     while now() < until:
         with suppress(StoreError):
             answer = rival.acquire(session, TIMEOUT)
             is_safe = isinstance(answer, Taken) or now() >= until
-            assert is_safe, "a late request has freed the key of a valid lease, so two would lead"
+            assert is_safe, f"{mistake}, so two would lead"
             session = answer.session
         time.sleep(STEP)
+
+
+@contextmanager
+def before_each_line(store: Store[Any], step: Callable[[], object]) -> Generator[None, None, None]:
+    """Call ``step`` before this thread runs a line of the modules that define a store."""
+    modules = {base.__module__ for base in store.__class__.__mro__}
+
+    def trace(frame: FrameType, event: str, _: object) -> Any:
+        if event == "line":
+            step()
+        return trace if frame.f_globals.get("__name__") in modules else None
+
+    earlier_trace = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        yield
+    finally:
+        sys.settrace(earlier_trace)
 
 
 class ElectionSuite:
@@ -223,6 +261,43 @@ class ElectionSuite:
         again = wait_until_held(election.store("one", now), expiry)
         assert token_of(again) >= token_of(first)
         assert isinstance(one.renew(again.session, TIMEOUT), float)
+
+    @lasting
+    @pytest.mark.parametrize("slow_request", ["acquire", "renew"])
+    def test_a_lease_ends_before_its_key_however_slow_each_step_is(
+        self, election: StoreElection, server: StoreServer, two: Store[Any], slow_request: str
+    ) -> None:
+        skip_without_ttl(election)
+        slow_until = -math.inf
+
+        def delay(seconds: float) -> None:
+            time.sleep(max(0.0, min(seconds, slow_until - now())))
+
+        def slow_clock() -> float:
+            delay(election.seconds * CLOCK_DELAY_SHARE)
+            return now()
+
+        one = election.store("one", slow_clock)
+        held = wait_until_held(one, election.seconds)
+        sent: float | Lost = held.sent
+        if slow_request == "acquire":
+            one.release(held.session, TIMEOUT)
+        slow_until = now() + LONGEST_DELAY
+        with before_each_line(one, lambda: delay(LINE_DELAY)):
+            if slow_request == "acquire":
+                sent = wait_until_held(one, election.seconds * server.silent, None, TIMEOUT).sent
+            else:
+                with suppress(StoreError):  # the lease of the grant then goes on
+                    sent = one.renew(held.session, TIMEOUT)
+        if isinstance(sent, Lost):
+            pytest.skip("the key has expired during the slow request")
+        until = sent + election.seconds * (1 - MAX_DRIFT)
+        # A server need not inherit from ``StoreServer``.
+        left = server.seconds_left(election.name) if hasattr(server, "seconds_left") else None
+        if left is None:
+            check_rival_waits(two, until, "the lease outlasts its key")
+        else:
+            assert until <= now() + left, "the lease outlasts its key, so two would lead"
 
     # In the next tests, a request of ``one`` was given up, so the candidate has gone on with a new
     # ``Store``. The request arrives only after that.

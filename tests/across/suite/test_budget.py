@@ -2,6 +2,7 @@
 
 import pytest
 
+from otpy.testing.suites import ElectionSuite
 from tests.helpers import costs, needs, programs
 from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON, own_home
@@ -60,6 +61,17 @@ def broker():
     needs.program("no-such-broker")
 
 def test_mail(broker): ...
+"""
+ELECTING = """
+import pytest
+from otpy.testing import suites
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def server(): ...
+
+class TestStore(suites.ElectionSuite):
+    @pytest.mark.parametrize("seed", range(3))
+    def test_added_later(self, server, seed): ...
 """
 WORKING = """
 import pytest
@@ -146,6 +158,22 @@ def test_the_budget_is_spent_only_on_selected_tests(run):
 
 def test_ci_runs_every_test_with_each_database_and_every_format(run):
     assert counts(run("--budget=0", "--every-test")) == IN_ANY_RUN | EVERY_TEST
+
+
+@pytest.mark.parametrize("option", ["--without-servers", "--every-test"])
+def test_no_budget_drops_a_case_of_the_suite_of_elections(run, pytester, option):
+    def cases(*words):
+        lines = run("test_electing.py", "--collect-only", "-q", *words).outlines
+        return {line for line in lines if "::" in line}
+
+    pytester.makepyfile(test_electing=ELECTING)
+    everything = cases()
+    assert len(everything) > 2 * sum(name.startswith("test_") for name in vars(ElectionSuite))
+    with_server = {case for case in everything if "postgres" in case}
+    rows = {costs.name_of(case): costs.Cost(100, case in with_server) for case in everything}
+    costs.write(pytester.path, rows)
+    expected = everything - with_server if option == "--without-servers" else everything
+    assert cases("--budget=0", option) == expected
 
 
 def test_without_a_limit_only_the_long_tests_are_left_out(run):

@@ -43,7 +43,7 @@ from otpy.django import DatabaseElection, DatabaseLedger, DatabaseStore
 from otpy.django._databases import _mysql_url
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage.table import StateRow, Write, table_at
-from otpy.testing import assert_receive, eventually, suites
+from otpy.testing import assert_receive, eventually
 from tests.horde import task_sql
 
 commits = pytest.mark.django_db(transaction=True)
@@ -306,25 +306,6 @@ def test_a_slot_whose_transaction_loses_its_connection_runs_again(run):
 
     assert run(job, promise="at_least_once").state == "done"
     assert [one.customer for one in Subscription.objects.all()] == ["attempt 2"]
-
-
-@pytest.mark.skipif(connection.vendor != "sqlite", reason="the others have their own suites")
-@commits
-class TestElectionInSqlite(suites.ElectionSuite):
-    class Server(suites.StoreServer):
-        def election(self, name, ttl):
-            return DatabaseElection(name, ttl=ttl)
-
-    @pytest.fixture
-    def server(self):
-        return self.Server()
-
-    def test_a_server_that_never_answers_costs_one_deadline(self):
-        pytest.skip("a file has no server")
-
-    test_tokens_grow_over_a_crash_of_the_server = (
-        test_a_server_that_never_answers_costs_one_deadline
-    )
 
 
 def test_a_test_that_may_not_use_the_database_does_not_get_the_real_one():

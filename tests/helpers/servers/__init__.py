@@ -9,7 +9,9 @@ is None. The constructor passes that to ``needs.server``, so a test need not loo
 - ``election(name, ttl)`` returns the election as a user would write it;
 - ``least_ttl`` is the shortest ttl that this server accepts, in seconds;
 - ``silent`` is the longest time in ttls after which the server replaces a silent holder;
-- ``delete_key(name)`` frees the key as an operator would, without the holder's help.
+- ``delete_key(name)`` frees the key as an operator would, without the holder's help;
+- ``seconds_left(name)`` returns the seconds until the key expires, by the server's own record;
+- ``let_pass(name, seconds)`` makes the key so much older, without waiting.
 
 The SQL databases also have ``sql(statement)``, which returns rows. PostgreSQL gives its URL with
 ``url(database=...)``, and MariaDB with ``url_of(user, database)``.

@@ -4,6 +4,9 @@ The program is looked for in the folder that the variable ``OTPY_CONSUL`` names,
 """
 
 import json
+import re
+import time
+from datetime import datetime
 
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.consul import Consul
@@ -15,6 +18,7 @@ from tests.helpers.servers.daemon import Daemon, find
 CONSUL = find("consul", "OTPY_CONSUL")
 MISSING = None if CONSUL else "no consul on the PATH or in the folder OTPY_CONSUL"
 QUICK = {
+    "log_level": "debug",  # for ``seconds_left``
     "session_ttl_min": "1s",
     "disable_update_check": True,
     "performance": {"raft_multiplier": 1},
@@ -59,6 +63,36 @@ class Server(Daemon):
 
     def delete_key(self, name):
         assert self.ask("DELETE", f"kv/{name}") == (200, True)
+
+    def session_of(self, name):
+        """Return the session that holds a key, with its ``TTL`` in seconds; or None."""
+        status, keys = self.ask("GET", f"kv/{name}")
+        if status != 200 or "Session" not in keys[0]:
+            return None
+        for session in self.ask("GET", f"session/info/{keys[0]['Session']}")[1]:
+            return session | {"TTL": int(session["TTL"].removesuffix("ms")) / 1000}
+        return None
+
+    def seconds_left(self, name):
+        """Return what Consul promises. Only its log shows when a session was last renewed.
+
+        A session can also end at any moment, and then only its lock delay keeps the key.
+        """
+        session = self.session_of(name)
+        if session is None:
+            return 0.0
+        stamps = re.findall(
+            r"(\S+) \[DEBUG].* url=/v1/session/(?:create|renew)", self.log.read_text()
+        )
+        renewed = datetime.fromisoformat(stamps[-1]).timestamp() + 0.001  # it is rounded down
+        return min(renewed + session["TTL"] - time.time(), session["LockDelay"] / 1e9)
+
+    def let_pass(self, name, seconds):
+        """Consul cannot make a session older, so this only ends one that would be over."""
+        session = self.session_of(name)
+        if session is not None and seconds >= session["TTL"]:
+            self.ask("PUT", f"kv/{name}?release={session['ID']}")  # skips the lock delay
+            self.ask("PUT", f"session/destroy/{session['ID']}")
 
     def listens(self):
         try:

@@ -1,6 +1,7 @@
 """etcd, as one server or as members of a cluster."""
 
 import shutil
+import time
 from base64 import b64encode
 
 from otpy._stores.http import Http, endpoints_of
@@ -71,6 +72,24 @@ class Server(Daemon):
 
     def delete_key(self, name):
         self.post("/v3/kv/deleterange", {"key": self.keys(name)[0]["key"]})
+
+    def lease_of(self, key):
+        return self.post("/v3/lease/timetolive", {"ID": key["lease"]})[1]
+
+    def seconds_left(self, name):
+        """Wait until the whole seconds that etcd shows have just gone down."""
+        keys = self.keys(name)
+        first = left = int(self.lease_of(keys[0]).get("TTL", 0)) if keys else -1
+        while left == first > 0:
+            time.sleep(0.01)
+            left = int(self.lease_of(keys[0]).get("TTL", 0))
+        return left + 1
+
+    def let_pass(self, name, seconds):
+        """etcd cannot make a lease older, so this only ends those that would be over."""
+        for key in self.keys(name):
+            if seconds >= int(self.lease_of(key).get("grantedTTL", 0)):
+                self.post("/v3/lease/revoke", {"ID": key["lease"]})
 
 
 class Cluster:

@@ -6,6 +6,8 @@ They are looked for in the folder that the variable ``OTPY_KUBERNETES`` names, a
 import json
 import ssl
 import sys
+import time
+from datetime import datetime
 from pathlib import Path
 
 from otpy._stores.http import Http, endpoints_of
@@ -33,6 +35,7 @@ class Api:
 
     least_ttl = 1
     silent = 1.0
+    needs_whole_seconds = True
     token = None
     ca = None
 
@@ -50,6 +53,14 @@ class Api:
 
     def delete_key(self, name):
         assert self.ask("DELETE", f"/{name}")[0] == 200
+
+    def seconds_left(self, name):
+        spec = self.ask("GET", f"/{name}")[1]["spec"]
+        renewed = datetime.fromisoformat(spec["renewTime"]).timestamp()
+        return renewed + spec["leaseDurationSeconds"] - time.time()
+
+    def let_pass(self, name, seconds):
+        """Only the clocks of the candidates decide when a Lease is over."""
 
     def answers(self, path=f"{LEASES}/none"):
         return answers(self.http, path, self.token)

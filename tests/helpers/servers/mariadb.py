@@ -109,6 +109,14 @@ class Server(Daemon):
     def delete_key(self, name):
         self.sql("DELETE FROM otpy_elections WHERE name = %s", name)
 
+    def seconds_left(self, name):
+        left = "`until` / 1e6 - UNIX_TIMESTAMP(NOW(6))"
+        return self.sql(f"SELECT {left} FROM otpy_elections WHERE name = %s", name)[0][0]
+
+    def let_pass(self, name, seconds):
+        statement = "UPDATE otpy_elections SET `until` = `until` - %s WHERE name = %s"
+        self.sql(statement, int(seconds * 1e6), name)
+
     def new_database(self):
         name = f"cron{time.monotonic_ns()}"
         self.sql(f"CREATE DATABASE {name}")

@@ -166,6 +166,14 @@ class Server(Endpoint):
     def delete_key(self, name):
         self.sql("DELETE FROM otpy_elections WHERE name = %s", name)
 
+    def seconds_left(self, name):
+        left = "extract(epoch FROM until - clock_timestamp())::float8"
+        return self.sql(f"SELECT {left} FROM otpy_elections WHERE name = %s", name)[0][0]
+
+    def let_pass(self, name, seconds):
+        earlier = "until - %s * interval '1 second'"
+        self.sql(f"UPDATE otpy_elections SET until = {earlier} WHERE name = %s", seconds, name)
+
 
 class Pooler(Endpoint):
     """PgBouncer."""

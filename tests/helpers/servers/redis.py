@@ -1,6 +1,7 @@
 """Redis: alone, as a replica, or as a sentinel."""
 
 import shutil
+import time
 from contextlib import closing, suppress
 
 from otpy.election import Redis
@@ -17,6 +18,10 @@ except ImportError:
 PROGRAM = find("redis-server", "OTPY_REDIS")
 MISSING = None if redis and PROGRAM else "there is no redis-py or no redis-server on the PATH"
 DURABLE = ("appendonly yes", "appendfsync always")
+MAKE_OLDER = """
+redis.call('HINCRBY', KEYS[1], 'until', ARGV[1])
+redis.call('HINCRBY', KEYS[1], 'blocked', ARGV[1])
+"""
 
 
 class Server(Daemon):
@@ -57,6 +62,12 @@ class Server(Daemon):
 
     def delete_key(self, name):
         self.ask("DEL", f"otpy:election:{name}")
+
+    def seconds_left(self, name):
+        return int(self.ask("HGET", f"otpy:election:{name}", "until")) / 1e6 - time.time()
+
+    def let_pass(self, name, seconds):
+        self.ask("EVAL", MAKE_OLDER, 1, f"otpy:election:{name}", -int(seconds * 1e6))
 
     def lose_data(self):
         self.kill()
