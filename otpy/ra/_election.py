@@ -83,6 +83,9 @@ class Raft(StoreElection):
     Each node with a candidate needs a member of the Raft cluster named ``cluster``, as in
     ``ra.ClusterSpec("elections", ra.Elections, nodes)``. The fencing token is the log index of the
     command that elected the leader, so each leader has a greater token.
+
+    Give all candidates the same ``ttl``. A follower waits only for its own, so it could be elected
+    beside a leader with a longer one. To shorten the ``ttl``, stop all candidates first.
     """
 
     cluster: str = CLUSTER

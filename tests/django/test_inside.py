@@ -26,11 +26,14 @@ def test_the_cases_of_the_fence_pass(project, kind):
     run_cases(project, kind, cases="probe_fence.py", IN_MEMORY=1)
 
 
+@pytest.mark.always
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
-def test_the_suite_of_elections_passes(project, kind):
-    # The stores pass the whole suite elsewhere, so a server gets only the test of the ttl.
-    words = [] if kind == "sqlite" else ["-k", "however_slow"]
-    run_cases(project, kind, *words, cases="probe_election.py")
+def test_a_lease_ends_before_its_key(project, kind):
+    run_cases(project, kind, "-k", "however_slow", cases="probe_election.py")
+
+
+def test_the_other_tests_of_elections_pass_in_sqlite(project):
+    run_cases(project, "sqlite", "-k", "not however_slow", cases="probe_election.py")
 
 
 def test_a_fence_in_the_settings_is_refused_before_it_reads_them(project, tmp_path):

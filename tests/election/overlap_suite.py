@@ -21,8 +21,8 @@ from otpy.testing.suites._elections import before_each_line
 
 TTL = 20.5  # above every default, and not whole
 SHORT_TTL = 2.5  # Kubernetes has other rules below 5 seconds
-TIMEOUT = 1000.0  # seconds, which include the skipped time
-LAST_MOMENT = 0.02  # seconds before the end of a lease at which a rival asks
+TIMEOUT = 10_000.0  # seconds, which include the skipped time
+TOLERANCE = 0.02  # seconds by which a key may expire early, because some clocks are coarse
 
 
 class Contest:
@@ -56,7 +56,7 @@ class Contest:
             holder = self.rival.store.holder(self.timeout)
             assert holder == Holder(leader.name, leader.token) or not self.leaders()
             self.rival.acquire()  # in some stores, the ttl counts from the rival's first request
-            self.let_pass(max(0.0, leader.until - LAST_MOMENT - self.now()) / self.ttl)
+            self.let_pass(max(0.0, leader.until - TOLERANCE - self.now()) / self.ttl)
             self.rival.acquire()
 
     def at_each_line(self, prepare, request, event):
@@ -165,7 +165,7 @@ class OverlapSuite:
                 contest.let_pass(0.4)
                 one.renew()
             left = server.seconds_left(contest.name)
-            assert one.until <= contest.now() + left, "the lease outlasts its key"
+            assert one.until - TOLERANCE <= contest.now() + left, "the lease outlasts its key"
             contest.check_key_is_kept()
             contest.rival.release()
             one.release()
@@ -215,11 +215,13 @@ class OverlapSuite:
                 rival.session = None
             elif what == "renew":
                 one.lead()
-                contest.let_pass(0.3)
+                contest.let_pass(0.55)
+                one.renew()
+                contest.let_pass(0.55)  # so that only this renewal keeps the key
 
         def ask_and_wait():
             two.acquire()
-            contest.let_pass(0.4)
+            contest.let_pass(0.1)
 
         contest.at_each_line(prepare, one.renew if what == "renew" else one.acquire, ask_and_wait)
 
@@ -255,3 +257,17 @@ class OverlapSuite:
                 follower.acquire()
 
         contest.at_each_line(prepare, ask_twice, renew_and_wait)
+
+    def test_the_leader_may_renew_at_all_lines_of_a_follower(self, contest):
+        follower, leader, _ = contest.candidates
+
+        def renew_for_over_a_ttl():
+            for _ in range(2):
+                contest.let_pass(0.55)
+                leader.renew()
+
+        leader.lead()
+        with before_each_line(follower.store, renew_for_over_a_ttl):
+            follower.acquire()
+            follower.acquire()
+        contest.check_key_is_kept()

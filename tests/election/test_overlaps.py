@@ -16,7 +16,9 @@ from otpy.election._machine import MAX_DRIFT
 from otpy.election.memory import MemoryStore
 from otpy.runtime._current import current
 from otpy.runtime._ending.term import may_work
+from otpy.simulation.scheduler import NodeClock
 from otpy.testing import assert_receive
+from tests.election.simulated import Cluster
 from tests.helpers.simulations import node_names
 from tests.helpers.simulations import simulated as simulated
 
@@ -26,6 +28,21 @@ A, B = NODES = node_names(2)
 TTL = 7.5  # above the default
 STOPPED = 1e-9  # the rate of a clock that stands still
 DELAYS = (*(0.0,) * 6, 0.03, 0.1, 0.3, 0.6, 1.2)  # ttls before and after each request
+
+
+@pytest.fixture(autouse=True)
+def _boottime_goes_on(monkeypatch):
+    monkeypatch.setattr(NodeClock, "boottime", lambda clock: clock._base.time)
+
+
+@contextmanager
+def suspended(sim, node):
+    """Stop a node with its timers and its monotonic clock. Only its ``boottime`` goes on."""
+    sim.skew(node, STOPPED)
+    sim.pause(node)
+    yield
+    sim.resume(node)
+    sim.skew(node, 1.0)
 
 
 class Server(MemoryServer):
@@ -74,8 +91,6 @@ class Contest:
         self.server = Server(sim.sched.clock.now)
         self.job = type("Job", (Job,), {}, election=Disturbed("job", self.server, TTL))
         self.terms, self.pids, self.mistakes = [], {}, []
-        for node in sim.nodes.values():
-            node.clock.boottime = self.server.now
         for node in NODES:
             self.start(node)
 
@@ -88,30 +103,24 @@ class Contest:
 
     def note_mistakes(self):
         """Compare each term with the key. A process of the simulation may call this."""
-        key = self.server.holding("job")
+        key, clock = self.server.holding("job"), self.sim.sched.clock
+        now = clock.time
         for term in self.terms:
             lease = term.lease
-            has_key = key is not None and key.token == lease.token
-            if (lease.valid() or term.is_valid() or term.is_exclusive()) and not has_key:
-                self.mistakes.append(f"term {lease.token} is valid without the key")
-            end = max(lease.until, term.lease_end())
-            if has_key and end > key.until - TTL * MAX_DRIFT + 1e-6:
-                self.mistakes.append(f"term {lease.token} outlasts the key")
+            if key is not None and key.token == lease.token:
+                if term.is_renewed_since(key.until - TTL + 1e-6):
+                    self.mistakes.append(f"at {self.sim.elapsed}, {lease.token} claims a renewal")
+                clock.time = key.until - TTL * MAX_DRIFT + 1e-6  # as if a suspend began now
+            is_valid = lease.valid() or term.is_valid() or term.is_exclusive()
+            if is_valid or max(lease.until, term.lease_end()) > clock.time:
+                self.mistakes.append(f"at {self.sim.elapsed}, {lease.token} outlasts its key")
+            clock.time = now
 
     def let_pass(self, ttls):
         for _ in range(10):
             self.sim.let_pass(ttls * TTL / 10)
             self.note_mistakes()
         assert not self.mistakes
-
-    @contextmanager
-    def suspended(self, node):
-        """Stop a node with its timers and its monotonic clock. Only its ``boottime`` goes on."""
-        self.sim.skew(node, STOPPED)
-        self.sim.pause(node)
-        yield
-        self.sim.resume(node)
-        self.sim.skew(node, 1.0)
 
 
 @pytest.fixture
@@ -141,7 +150,7 @@ def test_a_lease_counts_the_time_of_a_suspend(contest, what, moment, ttls):
         sim.let_pass(0.5)
     else:
         sim.wait(lambda: len(steps) == (1 if moment == "before a request" else 2))
-    with contest.suspended(A):
+    with suspended(contest.sim, A):
         if what == "grant":
             contest.start(B)
         contest.let_pass(ttls)
@@ -154,11 +163,42 @@ def test_a_leader_surrenders_before_its_first_message_after_a_suspend(contest):
     (term,), worked = contest.terms, []
     contest.cast(A, lambda: process.sleep(0.1))
     contest.cast(A, lambda: worked.append(term.has_surrendered))
-    with contest.suspended(A):
+    with suspended(contest.sim, A):
         contest.let_pass(1.5)
     contest.let_pass(0.1)
     assert worked == [True]
     assert [term.lease.valid() for term in contest.terms] == [False, True]
+
+
+@pytest.mark.parametrize("kind", ["quorum", "raft", "store"])
+def test_a_lease_ends_before_the_successor_of_a_suspended_node_begins(simulated, kind):
+    cluster, leases = Cluster(simulated, kind), []
+    sim = cluster.sim
+
+    class Report(Leader, election=cluster.election):
+        def elected(self, state, lease):
+            leases.append((lease, any(earlier.valid() for earlier, _ in leases)))
+
+    for node in NODES:
+        sim.call(node, gen_server.start, Report, None)
+        sim.wait(lambda: bool(leases))
+    with suspended(sim, A):
+        sim.wait(lambda: len(leases) == 2)
+    sim.let_pass(1.0)
+    (first, _), (second, has_overlapped) = leases
+    assert (has_overlapped, first.valid(), second.valid()) == (False, False, True)
+    assert second.token > first.token
+
+
+@pytest.mark.parametrize(
+    "url", ["sqlite:///shop.db", "postgresql://127.0.0.1/db", "mysql://127.0.0.1/db"]
+)
+@pytest.mark.parametrize("is_function", [False, True])
+def test_the_store_of_a_url_gets_the_ttl_of_its_elector(url, is_function):
+    if url.startswith("mysql"):
+        pytest.importorskip("pymysql")
+    chosen = election.in_database("job", (lambda: url) if is_function else url, TTL)
+    assert chosen._resolved().seconds == chosen.seconds == TTL
 
 
 @pytest.mark.linux
@@ -201,7 +241,7 @@ def test_no_lease_outlasts_its_key_whatever_happens(contest, seed):
         node, ttls = draw.choice(NODES), draw.choice((0.1, 0.5, 1.1))
         match draw.choice(["suspend", "resign", "hang", "shutdown", "kill", "drain", "wait"]):
             case "suspend":
-                with contest.suspended(node):
+                with suspended(sim, node):
                     contest.let_pass(ttls)
             case "resign":
                 contest.cast(node, resign_slowly)

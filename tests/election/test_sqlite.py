@@ -1,5 +1,6 @@
 """Elections in an SQLite file, whose one write lock the application needs too."""
 
+import itertools
 import sqlite3
 import time
 from contextlib import closing, suppress
@@ -51,12 +52,6 @@ class Server(suites.StoreServer):
         return max(until, Extensions(self.file, name).until(token)) / 1e6 - time.time()
 
 
-class TestStore(suites.ElectionSuite):
-    @pytest.fixture
-    def server(self, file):
-        return Server(file)
-
-
 class SkippingServer(Server):
     """Also plays the host's clocks, and an application whose transaction ends when time passes."""
 
@@ -82,13 +77,14 @@ class SkippingServer(Server):
 class TestOverlaps(OverlapSuite):
     """In a locked file, each renewal goes to an extension. ``EXCLUSIVE`` also hides the row."""
 
-    @pytest.fixture(params=["unlocked", "IMMEDIATE", "EXCLUSIVE"])
+    @pytest.fixture(params=["unlocked", "IMMEDIATE", "EXCLUSIVE", "IMMEDIATE,unlocked"])
     def server(self, request, file, application, monkeypatch):
-        renew = SqliteStore.renew
+        renew, locks = SqliteStore.renew, itertools.cycle(request.param.split(","))
 
         def renew_while_locked(*arguments):
-            with suppress(sqlite3.OperationalError):  # another request may have the lock
-                application.execute(f"BEGIN {request.param}")
+            if (lock := next(locks)) != "unlocked":
+                with suppress(sqlite3.OperationalError):  # another request may have the lock
+                    application.execute(f"BEGIN {lock}")
             try:
                 return renew(*arguments)
             finally:
@@ -100,8 +96,7 @@ class TestOverlaps(OverlapSuite):
             return connection
 
         application.execute("PRAGMA busy_timeout = 0")
-        if request.param != "unlocked":
-            monkeypatch.setattr(SqliteStore, "renew", renew_while_locked)
+        monkeypatch.setattr(SqliteStore, "renew", renew_while_locked)
         monkeypatch.setattr(SqliteFile, "_connect", connect_without_fsync)
         made = SkippingServer(file, application)
         made.renews_blindly = request.param == "EXCLUSIVE"
@@ -188,6 +183,52 @@ def test_a_failed_extension_does_not_prevent_the_next(stores, application, clock
         with pytest.raises(StoreError, match="the disk is full"):
             one.renew(token, BRIEFLY)
     assert one.renew(token, BRIEFLY) == clock.now
+
+
+def test_an_extension_that_cannot_be_removed_does_not_shorten_the_term(
+    stores, application, clock, monkeypatch
+):
+    one, two = stores
+    token = one.acquire(None, BRIEFLY).token
+    application.execute("BEGIN IMMEDIATE")
+    one.renew(token, BRIEFLY)
+    application.execute("COMMIT")
+    monkeypatch.setattr(Path, "touch", Mock(side_effect=OSError("the disk is full")))
+    clock.now += TTL - 1
+    assert one.renew(token, BRIEFLY) == clock.now
+    clock.now += TTL - 1
+    assert isinstance(two.acquire(None, BRIEFLY), Taken)
+
+
+def test_a_failed_extension_leaves_the_one_before_it(stores, application, clock, monkeypatch):
+    def write_nothing(path, _):
+        path.write_text("")
+        raise OSError("the disk is full")
+
+    one, two = stores
+    token = one.acquire(None, BRIEFLY).token
+    application.execute("BEGIN IMMEDIATE")
+    clock.now += TTL - 1
+    one.renew(token, BRIEFLY)
+    clock.now += TTL - 1
+    monkeypatch.setattr(Path, "write_bytes", write_nothing)
+    with pytest.raises(StoreError, match="the disk is full"):
+        one.renew(token, BRIEFLY)
+    assert two.holder(BRIEFLY) == Holder("one", token)
+
+
+def test_an_unreadable_extension_does_not_count_as_missing(stores, clock, monkeypatch):
+    stores[0].acquire(None, BRIEFLY)
+    clock.now += TTL
+    monkeypatch.setattr(Path, "read_bytes", Mock(side_effect=PermissionError("no access")))
+    with pytest.raises(StoreError, match="no access"):
+        stores[1].acquire(None, BRIEFLY)
+
+
+def test_a_commit_that_a_reader_prevents_elects_nobody(stores, application):
+    application.executescript("BEGIN; SELECT * FROM sqlite_master")
+    with pytest.raises(StoreError, match="locked"):
+        stores[0].acquire(None, BRIEFLY)
 
 
 def test_a_former_leader_cannot_extend_the_term_of_its_successor(stores, application, clock):
@@ -281,3 +322,9 @@ def test_a_migration_that_locks_the_file_for_longer_than_the_ttl_runs_once(node,
 def test_an_extension_of_the_first_format_is_found_and_read():
     database = FORMATS / "otpy-extension-1.db"
     assert Extensions(str(database), "billing").until(7) == 1798761600000000
+
+
+class TestStore(suites.ElectionSuite):
+    @pytest.fixture
+    def server(self, file):
+        return Server(file)

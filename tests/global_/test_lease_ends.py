@@ -257,6 +257,7 @@ class Paused:
         return SystemClock.boottime() + self.until_ if self.clock.slept <= 100.0 else self.until_
 
 
+@pytest.mark.always
 def test_who_is_stopped_while_he_asks_whether_his_lease_is_valid_is_told_no() -> None:
     clock = Sleeper()
     node = Node("one@127.0.0.1", clock=clock)
