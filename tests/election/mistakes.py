@@ -101,7 +101,7 @@ MISTAKES = {
         "an answer counts for the time before its wait": Mistake(
             ELECTOR,
             "        now = self.now()\n        match",
-            "        now = wake - (timeout or 0.0)\n        match",
+            "        now = wake - timeout if timeout else self.now()\n        match",
         ),
         "the lease of a quorum is ignored": Mistake(
             ELECTOR, "lease or self.lease_of(term)", "self.lease_of(term)"

@@ -220,6 +220,7 @@ class OverlapSuite:
                 contest.let_pass(0.55)  # so that only this renewal keeps the key
 
         def ask_and_wait():
+            contest.let_pass(0.1)  # which also ends a transaction that would hold the rival up
             two.acquire()
             contest.let_pass(0.1)
 

@@ -90,7 +90,10 @@ class Contest:
         self.sim = sim
         self.server = Server(sim.sched.clock.now)
         self.job = type("Job", (Job,), {}, election=Disturbed("job", self.server, TTL))
-        self.terms, self.pids, self.mistakes = [], {}, []
+        self.pids = {}
+        self.terms = []
+        self.ended = set()
+        self.mistakes = []
         for node in NODES:
             self.start(node)
 
@@ -107,6 +110,11 @@ class Contest:
         now = clock.time
         for term in self.terms:
             lease = term.lease
+            # SQLite grants a renewal without reading a locked row, so a late one must not count.
+            if not lease.valid():
+                self.ended.add(term)
+            elif term in self.ended:
+                self.mistakes.append(f"at {self.sim.elapsed}, {lease.token} is valid again")
             if key is not None and key.token == lease.token:
                 if term.is_renewed_since(key.until - TTL + 1e-6):
                     self.mistakes.append(f"at {self.sim.elapsed}, {lease.token} claims a renewal")
@@ -128,7 +136,7 @@ def contest(simulated):
     return Contest(simulated(2))
 
 
-@pytest.mark.parametrize("ttls", [0.5, 1.5])
+@pytest.mark.parametrize("ttls", [0.5, 0.82, 1.5])  # 0.82 ends a lease, but not its next renewal
 @pytest.mark.parametrize("moment", ["between requests", "before a request", "before its reply"])
 @pytest.mark.parametrize("what", ["grant", "renewal"])
 def test_a_lease_counts_the_time_of_a_suspend(contest, what, moment, ttls):
