@@ -6,9 +6,13 @@ the key. So nobody's clock is compared with another one's.
 The ttl counts from the moment at which the candidate first saw the last renewal, so it polls its
 own node's member often. That needs no message and no entry in the log. The member may lag, but that
 is safe, because ``take`` names the key that has expired, and fails if it was renewed since.
+
+The holder's ttl may be longer than the candidate's. So after ``take``, the holder records its ttl
+in a second key, and its lease begins only with the renewal after that. A candidate reads the record
+before it takes an expired key.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from otpy.election._machine import MAX_DRIFT
@@ -33,16 +37,18 @@ from otpy.terms.values import Seconds
 
 CLUSTER = "elections"
 POLLS_PER_TTL = 10  # the time between two polls may add to a takeover
+TTL_MARK = "otpy ttl 1"  # the key ``(TTL_MARK, name, seconds)`` records the ttl of a holder
 
 Key = tuple[str, int, int]  # the candidate, its token and how often it has renewed the key
-Keys = dict[str, Key]
+Keys = dict[str | tuple[str, str, float], Key]
 
 
 class Elections(Machine[Keys]):
     """The ready-made machine that decides ``ra.Raft`` elections.
 
     Start it with ``ra.ClusterSpec("elections", ra.Elections, nodes)``. The machine keeps one
-    record, or *key*, for each election. otpy sends its three commands for you:
+    record, or *key*, for each election, and one for each ``ttl`` that its leaders have had. otpy
+    sends its three commands for you:
 
     - ``take, name, who, expired`` gives the key to ``who``, and returns the key. That succeeds if
       the key is free, already belongs to ``who``, or has not changed since it expired.
@@ -83,9 +89,6 @@ class Raft(StoreElection):
     Each node with a candidate needs a member of the Raft cluster named ``cluster``, as in
     ``ra.ClusterSpec("elections", ra.Elections, nodes)``. The fencing token is the log index of the
     command that elected the leader, so each leader has a greater token.
-
-    Give all candidates the same ``ttl``. A follower waits only for its own, so it could be elected
-    beside a leader with a longer one. To shorten the ``ttl``, stop all candidates first.
     """
 
     cluster: str = CLUSTER
@@ -120,6 +123,12 @@ def _local_key(election: Raft, timeout: float) -> tuple[Key | None, int]:
     return key, index
 
 
+def ttl_of(state: Keys, name: str, token: int) -> float:
+    """Return the ttl that the holder with this token has recorded, or 0."""
+    newer = (one for one, key in state.items() if isinstance(one, tuple) and key[1] > token)
+    return max((one[2] for one in newer if one[:2] == (TTL_MARK, name)), default=0.0)
+
+
 @dataclass(frozen=True, slots=True)
 class Session:
     """The knowledge of a candidate: its own token, or another's key and since when that is so."""
@@ -127,6 +136,7 @@ class Session:
     token: int = 0
     key: Key | None = None
     since: float = 0.0
+    ttl: float | None = None  # that of the key's holder, once it has been read
 
 
 class RaftStore(Store[Session]):
@@ -138,20 +148,36 @@ class RaftStore(Store[Session]):
     def acquire(
         self, session: Session | None, timeout: float
     ) -> Acquired[Session] | Taken[Session]:
-        sent, expiry_timeout = self.now(), self.election.seconds * (1 + MAX_DRIFT)
-        seen = session or Session()
-        expired = seen.key if sent - seen.since >= expiry_timeout else None
+        sent, seen = self.now(), session or Session()
+        until = sent + timeout
+        if seen.key is not None and seen.ttl is None and sent >= self._expiry(seen):
+            seen = replace(seen, ttl=self._read_ttl(seen.key[1], timeout))
+        expired = seen.key if sent >= self._expiry(seen) else None
         key: Key | None = None
         if seen.key is not None and expired is None:
             key = self._poll(seen.key, timeout / 2)
         if key is None or key[0] == self.candidate:
-            key = self._take(expired, max(0.0, sent + timeout - self.now()))
+            key = self._take(self.election.name, self.candidate, expired, until)
         if key[0] == self.candidate:
-            return Acquired(sent, key[1], Session(key[1]))
+            return self._begin_term(Session(key[1]), until)
         if key != seen.key:
             seen = Session(0, key, self.now())
-        left = max(0.0, seen.since + expiry_timeout - self.now())
+        left = max(0.0, self._expiry(seen) - self.now())
         return Taken(min(left, self.election.seconds / POLLS_PER_TTL), seen)
+
+    def _expiry(self, seen: Session) -> float:
+        return seen.since + max(self.election.seconds, seen.ttl or 0.0) * (1 + MAX_DRIFT)
+
+    def _read_ttl(self, token: int, timeout: float) -> float:
+        name, cluster = self.election.name, self.election.cluster
+        with store_errors(cluster):
+            ttl: float = query(cluster, lambda state: ttl_of(state, name, token), timeout)[1]
+        return ttl
+
+    def _begin_term(self, own: Session, until: float) -> Acquired[Session] | Taken[Session]:
+        self._take((TTL_MARK, self.election.name, self.election.seconds), "", None, until)
+        sent = self.renew(own, max(0.0, until - self.now()))
+        return Taken(0.0, Session()) if isinstance(sent, Lost) else Acquired(sent, own.token, own)
 
     def _poll(self, known: Key, timeout: float) -> Key | None:
         """Return the key of this node's member, or ``known`` if the member has nothing newer."""
@@ -163,8 +189,8 @@ class RaftStore(Store[Session]):
         is_behind = index < known[1] if key is None else key[1:] < known[1:]
         return known if is_behind else key
 
-    def _take(self, expired: Key | None, timeout: float) -> Key:
-        key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)
+    def _take(self, name: object, who: str, expired: Key | None, until: float) -> Key:
+        key: Key = self._command(("take", name, who, expired), max(0.0, until - self.now()))
         return key
 
     def renew(self, session: Session, timeout: float) -> float | Lost:

@@ -232,6 +232,7 @@ MISTAKES = {
         "a follower does not wait for the whole ttl": Mistake(
             RAFT, "(1 + MAX_DRIFT)", "(1 - MAX_DRIFT)"
         ),
+        "a follower waits only for its own ttl": Mistake(RAFT, "seen.ttl or 0.0", "0.0"),
         "a key that was renewed is taken": Mistake(RAFT, "key == expired:", "expired is not None:"),
     },
     "postgres": {

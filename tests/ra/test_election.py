@@ -20,10 +20,13 @@ from otpy import (
 )
 from otpy import election as elections
 from otpy._system import clocks
+from otpy.distribution.codec import decode_exact
+from otpy.ra._election import ttl_of
 from otpy.runtime._current import current_or_none
 from otpy.testing import eventually
 from otpy.testing.suites import ElectionSuite
 from tests.election.overlap_suite import OverlapSuite
+from tests.helpers.paths import FORMATS
 
 COOKIE = "the cookie of the tests, long enough"
 
@@ -132,9 +135,7 @@ def server(tmp_path_factory):
 
 
 class TestRaft(ElectionSuite, OverlapSuite):
-    @pytest.mark.xfail(reason="the key does not record the ttl, so a follower waits for its own")
-    def test_a_rival_with_a_shorter_ttl_waits_for_that_of_the_leader(self, contest):
-        super().test_a_rival_with_a_shorter_ttl_waits_for_that_of_the_leader(contest)
+    pass
 
 
 def test_a_watch_notices_a_release_between_two_waits(server):
@@ -181,3 +182,10 @@ def test_rbet_25_a_later_leader_has_a_greater_token(nodes):
     before = token(first)
     nodes.run("a", gen_server.stop, first)
     assert nodes.run("c", elections.call, Warmer, "token", 30.0) > before
+
+
+def test_a_stored_state_has_the_ttl_of_its_holder_and_not_that_of_the_one_before():
+    state = decode_exact((FORMATS / "otpy-ttl-1").read_bytes())
+    holder, token, _ = state["warmer"]
+    assert (holder, ttl_of(state, "warmer", token)) == ("bob", 15.0)
+    assert ttl_of(state, "another", token) == 0.0
