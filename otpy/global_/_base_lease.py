@@ -41,14 +41,13 @@ class Lease:
     ``election.fence`` does not cover. Neither of them waits.
     """
 
-    __slots__ = ("_assigned_token", "_now", "_term", "_ttl", "name")
+    __slots__ = ("_now", "_term", "_ttl", "name")
 
     def __init__(self, name: Any, term: Grant, now: Callable[[], float]) -> None:
         self.name = name
         self._term = term
         self._now = now
         self._ttl = 0.0  # set by the elector that renews it
-        self._assigned_token: int | NoToken | None = None
 
     def __repr__(self) -> str:
         return f"<Lease of {self.name!r}, {'valid' if self.valid() else 'over'}>"
@@ -62,12 +61,8 @@ class Lease:
         has not yet noticed that its term is over. If the election has no tokens, the value is
         ``NO_TOKEN``.
         """
-        token = self._term.token if self._assigned_token is None else self._assigned_token
+        token = self._term.token
         return NO_TOKEN if token is None else token
-
-    @token.setter
-    def token(self, token: int | NoToken) -> None:
-        self._assigned_token = token  # a test may assign one; the election keeps the real token
 
     @property
     def until(self) -> float:

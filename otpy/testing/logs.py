@@ -35,11 +35,6 @@ class Reports(logging.Handler):
         _await_records()
         return self._records
 
-    @records.setter
-    def records(self, records: list[logging.LogRecord]) -> None:
-        _await_records()
-        self._records = records
-
     @property
     def texts(self) -> list[str]:
         """The messages, without tracebacks."""
