@@ -40,7 +40,7 @@ POLLS_PER_TTL = 10  # the time between two polls may add to a takeover
 TTL_MARK = "otpy ttl 1"  # the key ``(TTL_MARK, name, seconds)`` records the ttl of a holder
 
 Key = tuple[str, int, int]  # the candidate, its token and how often it has renewed the key
-Keys = dict[str | tuple[str, str, float], Key]
+Keys = dict[Any, Key]
 
 
 class Elections(Machine[Keys]):
@@ -125,8 +125,8 @@ def _local_key(election: Raft, timeout: float) -> tuple[Key | None, int]:
 
 def ttl_of(state: Keys, name: str, token: int) -> float:
     """Return the ttl that the holder with this token has recorded, or 0."""
-    newer = (one for one, key in state.items() if isinstance(one, tuple) and key[1] > token)
-    return max((one[2] for one in newer if one[:2] == (TTL_MARK, name)), default=0.0)
+    records = (one for one, key in state.items() if one[:2] == (TTL_MARK, name) and key[1] > token)
+    return max((seconds for _, _, seconds in records), default=0.0)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from otpy.distribution.codec import decode, encode, encode_released, encode_stored
-from otpy.ra._machines.commands import marked
+from otpy.ra._machines.commands import marked, read_command
 from otpy.ra._machines.user_machine import (
     KEPT_BYTES,
     KEPT_CLIENTS,
@@ -22,7 +22,6 @@ from otpy.ra._machines.user_machine import (
     SendMessage,
     TimedOut,
     Timer,
-    read_command,
 )
 from otpy.terms.pid import Pid
 from tests.helpers.paths import FORMATS
