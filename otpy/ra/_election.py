@@ -33,7 +33,7 @@ from otpy.ra._member import Ask
 from otpy.ra._requests import ask, members_of, propose, query, store_errors
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds
+from otpy.terms.values import Seconds, is_tuple
 
 CLUSTER = "elections"
 POLLS_PER_TTL = 10  # the time between two polls may add to a takeover
@@ -125,8 +125,8 @@ def _local_key(election: Raft, timeout: float) -> tuple[Key | None, int]:
 
 def ttl_of(state: Keys, name: str, token: int) -> float:
     """Return the ttl that the holder with this token has recorded, or 0."""
-    records = (one for one, key in state.items() if one[:2] == (TTL_MARK, name) and key[1] > token)
-    return max((seconds for _, _, seconds in records), default=0.0)
+    later = (one for one, key in state.items() if is_tuple(one) and key[1] > token)
+    return max((one[2] for one in later if one[:2] == (TTL_MARK, name)), default=0.0)
 
 
 @dataclass(frozen=True, slots=True)
