@@ -4,19 +4,21 @@ Refusing the connection is not enough, because each side would then elect its ow
 node that came later gives way. A starting node raises ``NodeError``, and a running node stops if
 it finds out only now. A hidden node competes for no names, so it is only refused.
 
-A release whose hello has no version does not follow this rule. If such a node comes later, the
-running node can only log an error.
+A release whose hello has no version does not follow this rule, so if such a node comes later, the
+running node can only log an error. The hellos of 0.7 to 0.9 are alike, so these nodes connect, and
+are then asked for their version. They stay connected, which keeps the cluster whole.
 """
 
 import re
 from typing import TYPE_CHECKING
 
-from otpy import __version__
+from otpy import __version__, erpc
 from otpy.distribution import handshake
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:
+    from otpy.distribution.connection import Connection
     from otpy.distribution.mesh import Mesh
 
 LOG = logger("otpy.mesh")
@@ -40,8 +42,7 @@ class Releases:
         self.conflict: str | None = None  # why this node must not run beside one of them
         self._has_started = False
 
-    def too_old(self, name: str, version: str) -> str:
-        """Return the text that explains why this node refuses another one."""
+    def _too_old(self, name: str, version: str) -> str:
         return (
             f"{name} runs otpy {version}, but {self.mesh.node.name} runs {__version__} and needs "
             f"{OLDEST_RELEASE} or later. Upgrade one release at a time, or stop all old nodes first"
@@ -53,15 +54,29 @@ class Releases:
         if self.conflict is not None:
             raise NodeError(self.conflict)
 
+    def ask(self, names: list[str], seconds: float) -> None:
+        """Ask peers for their version, and wait for the answers."""
+        answers = erpc.multicall(names, eval, "__import__('otpy').__version__", timeout=seconds)
+        for name, (outcome, version) in zip(names, answers, strict=True):
+            if outcome == "ok" and is_too_old(version):
+                self.conflict = why = self._too_old(name, version)
+                if self._has_started:
+                    LOG.error("while %s runs, no upgraded node can start: %s", name, why)
+
     # On the I/O thread.
+
+    def came_up(self, peer: "Connection") -> None:
+        """Handle a new session. A node that is still starting asks its peers by itself."""
+        if self._has_started and peer.may_be_too_old:
+            self.mesh.node.make("green", self.ask, ([peer.name], self.mesh.tick)).start()
 
     def refuses(self, rid: bytes, hello: handshake.Hello) -> bool:
         """Refuse the hello of a node that is too old, and return whether that was necessary."""
-        version = hello.release or _latest_possible(hello)
+        version = hello.release or ("0.9" if "exits" in hello.understood else "0.6 or earlier")
         if not is_too_old(version):
             return False
         mesh = self.mesh
-        why = self.too_old(hello.name, version)
+        why = self._too_old(hello.name, version)
         if hello.release:
             mine = handshake.Conflict(why, mesh.node.creation.started, mesh.hidden)
             mesh.wire.answer(rid, handshake.conflict(mine))
@@ -89,11 +104,3 @@ class Releases:
             node.halt(NodeError(other.why))
         else:
             LOG.error("while %s runs, it may repeat this cluster's jobs: %s", name, other.why)
-
-
-def _latest_possible(hello: handshake.Hello) -> str:
-    """Return the latest release that can have sent a hello without a version.
-
-    The hellos of 0.7 to 0.9 are alike, so ``cluster/start.py`` asks such a node for its version.
-    """
-    return "0.9" if "exits" in hello.understood else "0.6 or earlier"

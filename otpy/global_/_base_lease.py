@@ -61,8 +61,7 @@ class Lease:
         has not yet noticed that its term is over. If the election has no tokens, the value is
         ``NO_TOKEN``.
         """
-        token = self._term.token
-        return NO_TOKEN if token is None else token
+        return NO_TOKEN if self._term.token is None else self._term.token
 
     @property
     def until(self) -> float:

@@ -154,8 +154,9 @@ def test_an_old_node_that_comes_later_stops_nobody_and_both_logs_say_why(program
 
 
 def test_a_node_of_08_that_comes_later_joins_rather_than_elect_its_own_leader(programs):
-    programs.node("current", "new").prints("leads")
+    new = programs.node("current", "new").prints("leads")
     programs.node("0.8", "old").prints("follows")
+    new.prints("ERROR while old@127.0.0.1 runs, no upgraded node can start", ADVICE)
 
 
 def test_a_hidden_old_node_keeps_nobody_from_starting(programs):
