@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from otpy import Leader, StoreError, gen_server, node, ra
+from otpy import Leader, StoreError, gen_server, node, ra, supervisor
 from otpy.election.store import Acquired, Taken
 from otpy.testing import ClusterSimulation
 
@@ -56,6 +56,24 @@ def test_a_killed_leader_is_replaced_soon_after_its_lease(sim, raft_leader, ttls
     assert left < sim.wait(lambda: B in leases) <= 1.3 * TTL
 
 
+@pytest.mark.parametrize("raft_leader", NODES)
+def test_a_tree_that_stops_releases_its_key_before_its_member_ends(raft_leader):
+    leases, trees = {}, {}
+
+    def start():
+        member = ra.child_spec("data", clusters=[ra.ClusterSpec("elections", ra.Elections, NODES)])
+        trees[node.self_()] = supervisor.start_link([member], strategy="one_for_one")
+
+    with closing(ClusterSimulation(1, NODES, start=start)) as sim:
+        if sim.call(A, lambda: ra.members("elections", timeout=60))[1] != raft_leader:
+            sim.call(A, ra.transfer_leadership, "elections", raft_leader)
+        sim.call(A, supervisor.start_child, trees[A], (Job, leases))
+        sim.wait(lambda: A in leases)
+        sim.call(B, gen_server.start, Job, leases)
+        sim.call(A, supervisor.stop, trees[A])
+        assert sim.wait(lambda: B in leases) < TTL / 2
+
+
 def test_a_follower_writes_nothing_while_the_leader_renews(sim):
     elect_a(sim)
     sim.let_pass(TTL)
@@ -96,7 +114,7 @@ def test_a_member_that_lags_neither_hastens_nor_prevents_a_takeover(sim, monkeyp
         answer = sim.call(B, rival.acquire, answer.session, 1.0)
     assert isinstance(answer, Acquired)
     assert now > renewed_at + TTL
-    attempts = answer.token - held.token - renewals
+    attempts = answer.token - held.token - renewals - 1  # one command records the holder's ttl
     assert attempts <= 1 + now / TTL
 
 
