@@ -21,7 +21,7 @@ def siblings(since: float) -> set[int]:
         if (
             stat
             and stat[PARENT] == parent
-            and int(stat[STARTED]) / ticks > since
+            and (int(stat[STARTED]) + 1) / ticks > since  # the kernel rounds down to a tick
             and _command(pid) == command
         ):
             found.add(pid)

@@ -148,10 +148,17 @@ def test_a_restart_of_all_workers_hands_the_job_over(command, restart, tmp_path)
     (tmp_path / "served.py").write_text(APP.partition("port =")[0] + SIMPLE)
     notes = tmp_path / "notes"
     notes.touch()
+
+    def is_reloading():
+        if "Reloading" in (tmp_path / "log").read_text():
+            return True
+        (tmp_path / "served.py").touch()  # uvicorn misses a change before its first scan
+        return False
+
     with serving(command, tmp_path) as server:
         eventually(lambda: notes.read_text().count("begins") == 1, 60.0)
         if restart == "touch":
-            (tmp_path / "served.py").touch()
+            eventually(is_reloading, 60.0)
         else:
             server.send_signal(signal.SIGHUP)
         # A worker that is about to end may take over for a moment.
@@ -165,7 +172,8 @@ def test_a_job_goes_on_until_a_new_worker_has_imported_the_application(tmp_path)
     notes = tmp_path / "notes"
     notes.touch()
     with serving((*GUNICORN, "-w", "1"), tmp_path) as server:
-        eventually(lambda: "begins" in notes.read_text(), 60.0)
+        # A worker waits only for those that were forked after its whole tree had started.
+        eventually(lambda: "startup complete" in (tmp_path / "log").read_text(), 60.0)
         server.send_signal(signal.SIGHUP)
         eventually(lambda: notes.read_text().count("begins") == 2, 60.0)
     told = [line.split()[0] for line in notes.read_text().splitlines()]
