@@ -25,6 +25,10 @@ LOG = logger("otpy.mesh")
 OLDEST_RELEASE = "0.9"  # the oldest release that shares a cluster with this one
 
 
+class IncompatibleNodeError(NodeError):
+    """The cluster has a node whose release is too old or too new for this one."""
+
+
 def _numbers(version: str) -> list[int]:
     return [int(number) for number in re.findall(r"\d{1,9}", version)[:2]]
 
@@ -52,7 +56,7 @@ class Releases:
         """Raise ``NodeError`` if the node must not start. A later conflict may stop it."""
         self._has_started = self.conflict is None  # first, because a conflict may come meanwhile
         if self.conflict is not None:
-            raise NodeError(self.conflict)
+            raise IncompatibleNodeError(self.conflict)
 
     def ask(self, names: list[str], seconds: float) -> None:
         """Ask peers for their version, and wait for the answers."""

@@ -58,8 +58,8 @@ class Lifespan:
     A worker that cannot join its cluster reports ``worker_node``. If it cannot use its cookie, its
     address or one of its folders, the tree runs on a local node, and restarts once the worker can
     join the cluster. For example, that happens if the web server's account has no home directory
-    for the cookie, if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a node
-    cannot listen, or if the cluster has a node whose release of otpy is too old.
+    for the cookie, or if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a
+    node cannot listen. While the cluster has a node that is too old, the tree does not start.
 
     **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. Keep that below
     gunicorn's graceful timeout, or gunicorn kills the worker before your children have finished.

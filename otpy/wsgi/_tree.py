@@ -15,6 +15,7 @@ from otpy.behaviours._singleton.claims import leave
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import local_node
 from otpy.distribution._listing import NoDatabase
+from otpy.distribution._releases import IncompatibleNodeError
 from otpy.distribution.cookie import GIVE_COOKIE
 from otpy.distribution.transport import NoNetlink
 from otpy.inspection.overview import why_gave_up
@@ -121,7 +122,7 @@ class Host:
             return self._stand_in(self._never_opens)
         try:
             return self.plan.node() if self.plan.node else self._stand_in("its node is set to None")
-        except NoDatabase as error:  # a deploy with a wrong password must not look healthy
+        except (NoDatabase, IncompatibleNodeError) as error:  # other nodes may run the same jobs
             self._stand_in(text_of(error), NOT_JOINED)
             self._opened.set()
             return None

@@ -44,6 +44,12 @@ from starlette.applications import Starlette
 
 app = Starlette(lifespan=asgi.lifespan(children, node="web"))
 """
+WSGI = """
+from otpy import wsgi
+from service import children
+
+app = wsgi.Lifespan(lambda environ, respond: [], children, strategy="one_for_one")
+"""
 # This turns the current version into a later release, which no longer connects to this one.
 LATER = """
 from otpy.distribution import _releases, handshake
@@ -60,6 +66,7 @@ class Programs:
         self.variables = {"OTPY_COOKIE": COOKIE, "OTPY_DIRECTORY": str(folder / "nodes")}
         (folder / "service.py").write_text(SERVICE)
         (folder / "web.py").write_text(WEB)
+        (folder / "wsgi_web.py").write_text(WSGI)
 
     def start(self, version, *words):
         home = home_of(RELEASES.get(version, version), self.folders)
@@ -132,6 +139,22 @@ def test_a_web_worker_does_not_start_either(in_database):
     in_database.service("0.6").prints("leads")
     uvicorn = ("-m", "uvicorn", "--app-dir", ".", "--port", "0", "--lifespan", "on", "web:app")
     check_refusal(in_database.start("current", *uvicorn), code=3)
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("version", ["0.6", "0.8"])
+@pytest.mark.every_case
+def test_a_wsgi_worker_starts_its_children_only_once_the_old_node_is_gone(programs, version):
+    pytest.importorskip("gunicorn")
+    old = programs.service(version).prints("leads")
+    web = programs.start("current", "-m", "gunicorn", "-b", "127.0.0.1:0", "wsgi_web:app")
+    web.prints("runs no children", ADVICE)
+    assert "leads" not in web.text
+    old.process.terminate()
+    old.ends(code=0)
+    web.prints("leads")
+    web.process.terminate()
+    assert web.ends(code=0).count("leads") == 1
 
 
 @pytest.mark.linux
