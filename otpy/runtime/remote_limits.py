@@ -180,7 +180,7 @@ class RemoteLimits:
         if self.has_limits or options.overflow != "wait":
             return
         self.has_limits = True  # first, because ``began`` reads it when a peer has been added
-        peers = [*filter(self._is_otpy, list(self.node.peers))]
+        peers = [*filter(self.node.connections.is_otpy, list(self.node.peers))]
         self._unaware.update(peers)
         for peer in peers:
             self._notify(peer, "limits")
@@ -203,7 +203,7 @@ class RemoteLimits:
         """Give a node its first credit, because its first message has arrived."""
         session = self._session(peer)
         is_first = limit.overflow == "wait" and limit.remote.get((peer, address)) != session
-        if is_first and self._is_otpy(peer):
+        if is_first and self.node.connections.is_otpy(peer):
             self._grant(limit, peer, address, session, limit.size - limit.used)
 
     def _grant(self, limit: Limit, peer: str, address: Pid | At, session: int, count: int) -> None:
@@ -238,8 +238,8 @@ class RemoteLimits:
         router = self.node.router
         if router is not None and router.understands(peer, HAS_LIMITS):
             self._peer_has_limits(peer)
-        if self.has_limits and self._is_otpy(peer):  # the hello may be older than the limit
-            self._notify(peer, "limits")
+        if self.has_limits and self.node.connections.is_otpy(peer):
+            self._notify(peer, "limits")  # the hello may be older than the limit
 
     def forget(self, peer: str) -> None:
         """Drop the credit of a session that has ended, and let its waiters go on."""
@@ -273,10 +273,6 @@ class RemoteLimits:
                     self._end(address, is_free=why == FREE)
             case _:
                 pass  # a later release has sent it
-
-    def _is_otpy(self, peer: str) -> bool:
-        router = self.node.router
-        return router is not None and router.is_otpy(peer)
 
     def _notify(self, peer: str, what: str) -> None:
         pid = self.node.new_pid()
