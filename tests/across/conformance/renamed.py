@@ -1,5 +1,6 @@
 """What the tests of a node that gets its name late send and start."""
 
+import time
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -7,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy import GenServer, Node, Ok, Pid, Ref, Reply, node, process, start_node
+from otpy.testing import eventually
 from tests.helpers.nodes import COOKIE
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
@@ -61,6 +63,12 @@ class Nodes:
         node.start(name, **options)
 
 
+def moment_passes() -> None:
+    """Return in another millisecond: nodes sort by that of their start."""
+    now = int(time.time() * 1000)
+    eventually(lambda: int(time.time() * 1000) > now)
+
+
 @contextmanager
 def two_nodes(directory: Path) -> Generator[Nodes, None, None]:
     """The test is a process of the nameless one."""
@@ -69,4 +77,5 @@ def two_nodes(directory: Path) -> Generator[Nodes, None, None]:
         Node().start() as home,
         home.attached(),
     ):
+        moment_passes()  # once named, ``home`` refuses a node that started in its millisecond
         yield Nodes(directory, home, far)

@@ -1,6 +1,5 @@
 """NODE-12: what global names, groups and leases do when their node gets a name, and loses it."""
 
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -34,7 +33,7 @@ from otpy.global_._lease_candidates import SERVER
 from otpy.runtime.ports import SystemClock
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.renamed import A, B, Nodes, two_nodes
+from tests.across.conformance.renamed import A, B, Nodes, moment_passes, two_nodes
 from tests.helpers.nodes import COOKIE
 
 LEASE = 1.0
@@ -84,12 +83,6 @@ def test_node_12_green_processes_call_each_other(nodes: Nodes) -> None:
         gen_server.start(Mirror, None, name="mirror")
         assert task.await_(task.async_(ask, At("mirror", A), green=True)) == [*range(100)]
     assert task.await_(task.async_(ask, At("mirror", B), green=True)) == [*range(100)]
-
-
-def moment_passes() -> None:
-    """Return in another millisecond: nodes sort by that of their start."""
-    now = int(time.time() * 1000)
-    eventually(lambda: int(time.time() * 1000) > now)
 
 
 def idle_on(here: Node) -> Pid:
