@@ -49,9 +49,9 @@ def leave(name):
     pg.leave(_pubsub_server.GROUP, process.whereis(name), scope=_pubsub_server.scope_of(name))
 
 
-def numbers(name, count, size=0):
+def numbers(name, count, size=0, first=0):
     """Broadcast numbers, each with so many bytes."""
-    for number in range(count):
+    for number in range(first, first + count):
         pubsub.broadcast(name, TOPIC, (number, b"x" * size) if size else number)
 
 

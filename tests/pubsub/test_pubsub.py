@@ -233,7 +233,7 @@ def test_exb_11_a_frozen_node_delays_nobody_and_an_event_reports_what_it_missed(
     cluster.call("a", inboxes.limit_backlog, name, 10_000_000)
     cluster.pause("b")
     for sent in range(50, 550, 50):  # 5 MB each, so that node c has time to read them
-        cluster.call("a", inboxes.numbers, name, 50, 100_000)
+        cluster.call("a", inboxes.numbers, name, 50, 100_000, sent - 50)
         cluster.wait_for(
             lambda sent=sent: len(cluster.call("c", inboxes.received_numbers, inbox)) == sent
         )
@@ -241,8 +241,9 @@ def test_exb_11_a_frozen_node_delays_nobody_and_an_event_reports_what_it_missed(
     cluster.resume("b")
     cluster.wait_for(lambda: count_of_missed(cluster) + len(numbers_at_b(cluster, inbox)) == 500)
     arrived = numbers_at_b(cluster, inbox)
-    assert len(arrived) >= 100
-    assert arrived == [number % 50 for number in range(len(arrived))]
+    assert arrived[:100] == list(range(100))
+    # Later numbers may have gaps, because the backlog regains room until the socket is full.
+    assert arrived == sorted(set(arrived))
     event = cluster.call("a", inboxes.missed)[0]
     assert (event["pubsub"], event["peer"]) == (name, cluster.name("b"))
 
