@@ -50,7 +50,7 @@ def leave(name):
 
 
 def numbers(name, count, size=0, first=0):
-    """Broadcast numbers, each with so many bytes."""
+    """Broadcast ``count`` numbers from ``first`` on, each with ``size`` bytes of padding."""
     for number in range(first, first + count):
         pubsub.broadcast(name, TOPIC, (number, b"x" * size) if size else number)
 

@@ -64,7 +64,7 @@ class Nodes:
 
 
 def moment_passes() -> None:
-    """Return in another millisecond: nodes sort by that of their start."""
+    """Wait for the next millisecond, so that the next node gets a later start time."""
     now = int(time.time() * 1000)
     eventually(lambda: int(time.time() * 1000) > now)
 
