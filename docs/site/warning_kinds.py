@@ -435,27 +435,6 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="Use only the `state` parameter of each callback.",
     ),
-    "unmovable_state": Kind(
-        loggers=("otpy.horde",),
-        quote="in a move to another node",
-        cause=(
-            "A server's state contains a value that cannot be sent to another node. When the "
-            "server moves, as in a deploy, it loses its state or its unsaved changes."
-        ),
-        remedy=(
-            "Keep only data in the state, and keep objects such as connections and locks in "
-            "attributes of `self`."
-        ),
-    ),
-    "unread_hand_off": Kind(
-        loggers=("otpy.gen_server",),
-        quote="will start again with the result of hand_off as its whole state",
-        cause=(
-            "A class has `hand_off`, but its `init` does not call `horde.handed_over`. The server "
-            "therefore starts again with the result of `hand_off` as its whole state."
-        ),
-        remedy="Call `horde.handed_over` in `init`, and rebuild the state from the result.",
-    ),
     "unsafe_horde_database": Kind(
         loggers=("otpy.horde",),
         quote="the database of the horde … is unsafe",

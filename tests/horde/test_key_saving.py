@@ -8,7 +8,7 @@ from uuid import uuid4
 
 import pytest
 
-from otpy import CallExit, MaybeHandled, Ok, Reply, Stop, gen_server, horde, process, sys
+from otpy import CallExit, MaybeHandled, Ok, OtpyError, Reply, Stop, gen_server, horde, process, sys
 from tests.horde.carts import Cart, Locked, SavedCart, Store, Unlocked, processes
 from tests.horde.key_shop import A, B, errors
 from tests.horde.key_shop import shop as shop
@@ -428,8 +428,15 @@ class LockedLater(Cart):
         return Reply(None, threading.Lock())
 
 
-@pytest.mark.parametrize(("cls", "count"), [(Locked, 1), (LockedLater, 1), (Unlocked, 0)])
-def test_a_state_that_cannot_move_gets_one_warning_before_any_move(shop, caplog, cls, count):
+def test_a_first_state_that_cannot_move_is_refused_for_each_key(shop):
+    s = shop(Locked, hosts="a")
+    for key in range(30):
+        with pytest.raises(OtpyError, match=r"would lose its state in a move.*hand_off"):
+            s.call(A, 1, key)
+
+
+@pytest.mark.parametrize(("cls", "count"), [(LockedLater, 1), (Unlocked, 0)])
+def test_a_state_that_becomes_unmovable_is_logged_before_any_move(shop, caplog, cls, count):
     s = shop(cls, hosts="a")
     for key in range(3):
         s.call(A, 1, key)
@@ -441,12 +448,11 @@ class Careless(Unlocked):
         return Ok((threading.Lock(), []))
 
 
-@pytest.mark.parametrize(("cls", "count"), [(Careless, 1), (Unlocked, 0)])
-def test_a_saved_part_that_init_does_not_take_back_gets_one_warning(shop, caplog, cls, count):
-    s = shop(cls, hosts="a", store=URL)
-    for key in range(3):
-        s.call(A, 1, key)
-    assert caplog.text.count("does not call horde.handed_over") == count
+def test_a_saved_part_that_init_does_not_take_back_is_refused(shop):
+    s = shop(Careless, hosts="a", store=URL)
+    with pytest.raises(OtpyError, match=r"init does not call horde\.handed_over"):
+        s.call(A, 1)
+    assert s.sim.call(A, horde.stored_keys, "carts", Careless) == []
 
 
 class Greeting(Cart):

@@ -35,14 +35,11 @@ from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, Step, waits
+from otpy.horde._key.movable import unread_part
 from otpy.horde._key.overload import Overload
 from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._key.saving import LOG, Release, Saving
-from otpy.horde._key.state_warnings import (
-    FirstRead,
-    TrustedReads,
-    warn_of_unread_part,
-)
+from otpy.horde._key.state_warnings import FirstRead, TrustedReads
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
 from otpy.horde._key.watchers import KeyWatchers
@@ -263,6 +260,8 @@ class DurableLoop(KeyLoop):
             self.quit(NO_ROW, NO_ROW)
         try:
             kept = self.kept_state()
+            if type(kept) is not type(self.state) and not self.init_reads_state:
+                raise unread_part()
             if has_moved_unsaved or life.alarm != life.gate.saved_alarm or life.books.edits:
                 self.saving.record(kept)
             else:
@@ -271,8 +270,6 @@ class DurableLoop(KeyLoop):
             self._refuse_first_state(error)
         except Exception as error:  # noqa: BLE001 - if ``hand_off`` raises, the start fails
             self._init_failed(error)
-        if type(kept) is not type(self.state) and not self.init_reads_state:
-            warn_of_unread_part(self.horde, self.child[0])
         self.is_blank |= life.reason == "recovery"
         self.local.has_had_row = self.has_row()
         if not self.has_table:
@@ -288,9 +285,6 @@ class DurableLoop(KeyLoop):
         if life.reason != "deletion":
             self._arm_alarm()
             self._look_at_tasks()
-
-    def _skips_encoding_test(self) -> bool:
-        return self.has_table or KeyLoop._skips_encoding_test(self)
 
     def _refuse_first_state(self, error: Refused) -> NoReturn:
         text = f"{self.local.title} cannot be saved"

@@ -30,13 +30,12 @@ from otpy.horde._key._machines.life import Ending, Life
 from otpy.horde._key.first_state import Templates, own_first_state
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
+from otpy.horde._key.movable import check_changed_state, is_checked, why_unmovable
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.state_warnings import (
     AttributeWatch,
     check_first_state,
-    check_movable,
     check_taken_over,
-    is_checked,
 )
 from otpy.horde._key.twins import check_twin
 from otpy.horde._routing.key_values import (
@@ -226,7 +225,9 @@ class KeyLoop(ChildLoop):
         """Check and record the first state, after ``init`` and before the start is reported."""
         self.life.started()
         self.local.reason = "restart"
-        self._check_state()
+        if self.is_blank and self._moves_whole_state() and (why := why_unmovable(self.state)):
+            text = f"{self.local.title} would lose its state in a move to another node: {why}"
+            self._init_failed(TypeError(text))
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         if self.parent != self.horde.pid:
@@ -240,17 +241,17 @@ class KeyLoop(ChildLoop):
         self.local.start_error = IGNORED if isinstance(start_error, Ignore) else start_error
         Loop.quit(self, reason, start_error)
 
-    def _skips_encoding_test(self) -> bool:
-        # Do not test whether the state can be encoded if the class has ``hand_off``. The test would
-        # have to call that callback, which may expect to run only when the process ends.
-        return is_checked(self.horde, self.child[0]) or self.has_hand_off
+    def _moves_whole_state(self) -> bool:
+        # The result of ``hand_off`` is not tested, because that callback may expect to run only
+        # when the process ends.
+        return self.local.saving is None and not self.has_hand_off
 
-    def _check_state(self) -> None:
-        if not self._skips_encoding_test():
-            check_movable(self.horde, self.local, self.state)
+    def _skips_encoding_test(self) -> bool:
+        return is_checked(self.horde, self.child[0]) or not self._moves_whole_state()
 
     def _check_request(self) -> None:
-        self._check_state()
+        if not self._skips_encoding_test():
+            check_changed_state(self.horde, self.local, self.state)
         if self.watch is not None and not self.watch.check(self.state):
             self.watch = None
 
