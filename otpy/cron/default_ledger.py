@@ -19,7 +19,6 @@ from typing import Any
 from otpy._system.files import make_folder
 from otpy.cron.entry import Call, Planned
 from otpy.cron.sqlite import SqliteDatabase
-from otpy.runtime._current import current_or_none
 from otpy.terms.errors import StoreRefused
 
 GIVE = (
@@ -49,11 +48,6 @@ class DefaultDatabase(SqliteDatabase):
 
     def make_folder(self) -> None:
         """Make the folder of the file if it is missing. Raises ``StoreRefused``."""
-        me = current_or_none()
-        if me is not None and me.node.simulated:
-            raise StoreRefused(
-                'a simulation has no files; give Cron a ledger: {"ledger": MemoryLedger()}'
-            )
         folder = Path(self.path).parent
         try:
             Path.home().stat()  # a missing home directory is not ours to create

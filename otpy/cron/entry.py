@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 from otpy._stores.address import unquoted
 from otpy._system.dates import datetime
 from otpy.cron._machines.expressions import (
+    LAST_YEAR,
     REBOOT,
     BadExpression,
     Days,
@@ -27,6 +28,7 @@ from otpy.cron.callables import Call, check_job
 from otpy.cron.isolated_jobs import check_isolated
 from otpy.cron.zones import doubt_about_zone, read_zone
 from otpy.distribution.codec.naming import find, former_names
+from otpy.runtime._current import THREAD
 from otpy.runtime.arguments import store_seconds
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
@@ -390,7 +392,7 @@ def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
     if isinstance(expression, timedelta):
         return interval_expression(expression, None)
     if isinstance(expression, datetime):
-        return interval_expression(None, expression)
+        return interval_expression(None, _checked_date(expression))
     if expression is not None:
         raise BadArgument(f"expression={shown(expression)}; expected a str such as '0 9 * * *'")
     every = plain_number(every)
@@ -400,7 +402,18 @@ def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
         raise BadArgument(f"every={shown(every)}; expected a timedelta, or seconds")
     if not (at is None or isinstance(at, datetime)):
         raise BadArgument(f"at={shown(at)}; expected a datetime with a time zone")
-    return interval_expression(every, at)
+    return interval_expression(every, at and _checked_date(at))
+
+
+def _checked_date(at: datetime) -> datetime:
+    """Return a date, unless it cannot be meant. Raises ``BadExpression`` and ``NotSimulated``."""
+    if at.utcoffset() is None:
+        return at  # ``interval_expression`` refuses it
+    if THREAD.sched is not None and THREAD.sched.simulated:
+        THREAD.sched.check_date("the date of a cron entry", at.timestamp())
+    elif at.year <= 1970:  # as from a delay that was taken for a timestamp
+        raise BadExpression(f"the time {at.isoformat()}; expected one from 1971 to {LAST_YEAR}")
+    return at
 
 
 def check_name(what: str, name: object) -> None:

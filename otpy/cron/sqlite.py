@@ -169,7 +169,8 @@ class SqliteDatabase(SqliteFile, Database):
 class MemoryDatabase(SqliteMemory, SqliteDatabase):
     """A ledger in memory, for tests. Give ``Cron`` the option ``"ledger": MemoryLedger()``.
 
-    The nodes of a simulation share the ledger if you give them all the same object.
+    Nodes share the ledger if you give them all the same object. A simulation does not need it,
+    because it keeps every ledger in memory.
     """
 
     def __init__(self, path: str | None = None) -> None:

@@ -20,7 +20,9 @@ from otpy._system.dates import datetime
 from otpy.cron.database import Database, Transaction
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned
-from otpy.cron.sqlite import SqliteDatabase
+from otpy.cron.simulated import twins_of
+from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
+from otpy.runtime._current import THREAD
 from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument
 
@@ -35,12 +37,28 @@ def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Dat
     ledger, schema = options.get("ledger"), options.get("schema")
     if ledger is None and JOINED.framework is not None:
         ledger = JOINED.framework.default_ledger()
+    if THREAD.sched is not None and THREAD.sched.simulated and _is_outside(ledger, schema):
+        return twins_of(THREAD.sched).connect(ledger, schema)
     database = DefaultDatabase(crontab.values()) if ledger is None else open_database(ledger)
     if schema is not None:
         database = database.in_schema(schema)
     if JOINED.framework is not None and not isinstance(ledger, Database):
         database = JOINED.framework.instead_of(database)
     return database
+
+
+def _is_outside(ledger: object, schema: object) -> bool:
+    """Return whether a ledger is in a file or on a server, without loading a driver.
+
+    The result is False for options that are wrong, so that a simulation refuses them as well.
+    """
+    if isinstance(ledger, Database):
+        return not (isinstance(ledger, MemoryDatabase) or ledger.needs_node)
+    url = unquoted(given) if isinstance(given := plain_url(ledger), str) else ""
+    if is_function(ledger) or CONNINFO.match(url) or is_postgres_url(url):
+        return True
+    is_file = ledger is None or sqlite_path(given) is not None
+    return schema is None and (is_file or is_mysql_url(url) or is_redis_url(url))
 
 
 def open_database(ledger: object) -> Database:

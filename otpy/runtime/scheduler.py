@@ -328,6 +328,9 @@ class Scheduler:
 
     # Called from any thread.
 
+    def check_date(self, what: str, date: float) -> None:
+        """Do nothing. A simulation raises ``NotSimulated`` for a date of the real clock."""
+
     def begin(self) -> None:
         """Start the thread. A second call does nothing."""
         if self.thread is not None:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy.runtime._current import THREAD, current_or_none
 from otpy.runtime.marks import may_use_files, runs_processes
+from otpy.simulation.real_dates import RealDates
 from otpy.terms.errors import NotSimulated
 from otpy.terms.texts import shown
 
@@ -65,6 +66,7 @@ class Sandbox:
         self.clock = sched.clock
         self.random = Random(f"fence {seed}")  # another text would change the run of every seed
         self.refused: list[NotSimulated] = []
+        self.dates = RealDates()
         self.blocks = 0  # depth of nested ``up`` blocks
         self.threads: dict[Any, threading.Thread] = {}  # simulated ones
         self.thread_numbers = count(1)
@@ -75,6 +77,20 @@ class Sandbox:
         me = current_or_none()
         node = me.node if me is not None else THREAD.node
         return self.clock.time if node is None else node.clock.now()
+
+    def wall(self) -> float:
+        """Return the same time as ``now``, in seconds since the epoch."""
+        return self.now() + self.clock.jumped
+
+    def shown_time(self) -> float:
+        """Return ``wall()`` to the user's code, which may compute a date from it."""
+        return self.dates.note(self.wall())
+
+    def check_date(self, what: str, date: float) -> None:
+        """Raise ``NotSimulated`` if a date comes from the real clock."""
+        if advice := self.dates.why_refused(what, date, self.wall()):
+            self.refused.append(error := NotSimulated(advice))
+            raise error
 
     @contextmanager
     def up(self) -> Generator[None, None, None]:

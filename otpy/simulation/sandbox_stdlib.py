@@ -48,12 +48,8 @@ def _instead(real: Any, simulated: Callable[..., Any]) -> Callable[..., Any]:
     return either
 
 
-def _wall(sandbox: Sandbox) -> float:
-    return sandbox.now() + sandbox.clock.jumped
-
-
 def _clock_gettime(sandbox: Sandbox, which: int) -> float:
-    return _wall(sandbox) if which == time.CLOCK_REALTIME else sandbox.now()
+    return sandbox.wall() if which == time.CLOCK_REALTIME else sandbox.now()
 
 
 def _in_nanoseconds(read_clock: Callable[..., float]) -> Callable[..., int]:
@@ -73,7 +69,7 @@ def _sleep(sandbox: Sandbox, seconds: float) -> None:
 
 def _clocks() -> Iterator[Replacement]:
     readers: dict[str, Callable[..., float]] = dict.fromkeys(CLOCKS, Sandbox.now)
-    readers.update(time=_wall, clock_gettime=_clock_gettime)
+    readers.update(time=Sandbox.shown_time, clock_gettime=_clock_gettime)
     for name, read in readers.items():
         if hasattr(time, name):
             yield time, name, _instead(getattr(time, name), read)
@@ -85,7 +81,7 @@ def _clocks() -> Iterator[Replacement]:
     strftime, localtime = time.strftime, time.localtime
 
     def formatted(sandbox: Sandbox, form: str, t: Any = None) -> str:
-        return strftime(form, localtime(_wall(sandbox)) if t is None else t)
+        return strftime(form, localtime(sandbox.wall()) if t is None else t)
 
     yield time, "strftime", _instead(strftime, formatted)
     # Modules that have imported the clock by name.
@@ -93,12 +89,12 @@ def _clocks() -> Iterator[Replacement]:
     yield threading, "_time", monotonic
     yield queue, "time", monotonic
     yield clocks, "monotonic", monotonic
-    yield clocks, "unix_time", _instead(clocks.unix_time, _wall)
+    yield clocks, "unix_time", _instead(clocks.unix_time, Sandbox.wall)
 
 
 def _now_as_default(real: Any) -> Callable[..., Any]:
     def now(sandbox: Sandbox, seconds: float | None = None) -> Any:
-        return real(_wall(sandbox) if seconds is None else seconds)
+        return real(sandbox.wall() if seconds is None else seconds)
 
     return _instead(real, now)
 
@@ -178,7 +174,7 @@ def _dates() -> Iterator[Replacement]:
         def now(cls, tz: Any = None) -> Any:
             kind: Any = super() if cls is not Datetime else real
             sandbox = here()
-            return kind.now(tz) if sandbox is None else kind.fromtimestamp(_wall(sandbox), tz)
+            return kind.now(tz) if sandbox is None else kind.fromtimestamp(sandbox.shown_time(), tz)
 
         @classmethod
         def today(cls) -> Any:

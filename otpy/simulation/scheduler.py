@@ -161,6 +161,9 @@ class SimulatedScheduler(Scheduler):
     def begin(self) -> None:
         """Do nothing, because there is no thread to start."""
 
+    def check_date(self, what: str, date: float) -> None:
+        self.sandbox.check_date(what, date)
+
     def poll(self) -> None:
         if self.ready:
             # Time advances although processes are ready, or a busy loop would stop it.
@@ -294,9 +297,12 @@ class Simulation:
     The wall clock starts in January 1970, and ``time.time()`` and ``datetime.datetime.now(UTC)``
     follow it. If your test needs a later date, pass that datetime to ``jump_clock``.
 
-    **After ``from datetime import datetime``, however, ``datetime.now`` shows the real time.**
-    Suppose that you set an alarm for ``datetime.now(UTC)`` plus one day. Seen from 1970, that alarm
-    is decades away. Give the alarm a delay instead of a date, or write ``import datetime``.
+    After ``from datetime import datetime``, however, ``datetime.now`` shows the real time, which is
+    decades away. So ``horde.set_alarm``, ``horde.start_task`` and the functions of ``cron`` raise
+    ``NotSimulated`` for such a date. Write ``import datetime``, or give a delay instead of a date.
+    They recognize a date that is nearer to the real time than to the simulated time, and has two of
+    three signs: it has microseconds, it is within a month of the real time, or the two clocks are
+    more than ten years apart. To use a fixed date, call ``jump_clock`` before you schedule it.
 
     The simulation replaces these parts of the standard library, so that they follow the virtual
     clock and the seed:
@@ -317,7 +323,11 @@ class Simulation:
     Sockets, DNS, OS processes, threads, files and ``sqlite3`` raise ``NotSimulated``, with the pid
     and the stack. ``simulate`` fails even if the code catches that. Imports, tracebacks,
     ``logging`` and ``sys.log_to_file`` may use files, and other threads are not affected.
-    A horde's ``store=`` and ``election.in_database`` keep their data in memory, whatever the URL.
+
+    A horde's ``store=``, ``election.in_database`` and the ledger of ``Cron`` keep their data in
+    memory, whatever the URL. All nodes share that data, and it survives their restarts. Ledgers in
+    different databases or schemas stay apart. A function that returns the URL is not called, and
+    stands for the first ledger that the simulation uses.
 
     The simulation does not notice:
 
@@ -406,7 +416,7 @@ class Simulation:
         if not isinstance(when, datetime):
             step = in_seconds(when)
         elif when.utcoffset() is not None:
-            step = when.timestamp() - clock.wall()
+            step = self.sched.sandbox.dates.note(when.timestamp()) - clock.wall()
         if not (isinstance(step, (int, float)) and 0 <= step < math.inf):
             expected = "a later datetime with a time zone, or a duration that is not negative"
             raise BadArgument(f"jump_clock({shown(when)}); expected {expected}")

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from otpy import StartError, cron, supervisor
+from otpy import StartError, cron
 from otpy.cron import Cron
 from otpy.cron.default_ledger import DefaultDatabase, application_folder
-from otpy.terms.errors import ProcessExit, StoreRefused
-from otpy.testing import Simulation, eventually
+from otpy.terms.errors import StoreRefused
+from otpy.testing import eventually
 from tests.helpers import programs
 from tests.helpers.forking import NODE
 
@@ -198,11 +198,3 @@ def test_a_user_without_a_home(start_supervised, monkeypatch):
     monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)  # as for the number of a container's user
     assert os.path.expanduser("~") == "~"
     assert re.search(f"there is no home directory .*; {WHAT_TO_GIVE}", refusal(start_supervised))
-
-
-def test_a_simulation_wants_a_ledger_in_memory():
-    def start():
-        supervisor.start_link([CHILD], strategy="one_for_one")
-
-    with pytest.raises(ProcessExit, match=r'no files; .*{"ledger": MemoryLedger\(\)}'):
-        Simulation(seed=1).run(start)

@@ -25,7 +25,7 @@ from otpy.cron._machines.expressions import (
 )
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-EARLIEST = datetime(1971, 1, 1, tzinfo=UTC)
+EARLIEST = datetime(1970, 1, 2, tzinfo=UTC)  # before the start of a simulation's clock
 LATEST = datetime(LAST_YEAR, 1, 1, tzinfo=UTC)
 LONGEST = timedelta(days=36_500)
 UNITS = {"d": ("day", 86_400), "h": ("hour", 3600), "m": ("minute", 60), "s": ("second", 1)}
@@ -149,7 +149,7 @@ def _checked_time(at: datetime) -> datetime:
             "give it one, as datetime.now(UTC) does"
         )
     if not EARLIEST <= at <= LATEST:
-        raise BadExpression(f"the time {at.isoformat()}; expected one from 1971 to {LAST_YEAR}")
+        raise BadExpression(f"the time {at.isoformat()}; expected one from 1970 to {LAST_YEAR}")
     return EPOCH - (EPOCH - at) // SECOND * SECOND
 
 

@@ -6,7 +6,7 @@ from typing import Any
 from otpy._system.dates import datetime, utc_time
 from otpy.horde._api.frozen_dates import date_of, note_delay, time_for_date
 from otpy.horde._key.durable_loop import DurableLoop
-from otpy.runtime._current import current, current_or_none
+from otpy.runtime._current import THREAD, current, current_or_none
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds
@@ -83,7 +83,10 @@ def timestamp(when: Any, call: str, more: str = "") -> float:
     ``call`` is a template with which the error's message begins, and ``more`` is added at its end.
     """
     if isinstance(when, datetime) and when.utcoffset() is not None:
-        return min(max(0.0, when.timestamp()), LATEST)
+        date = min(max(0.0, when.timestamp()), LATEST)
+        if THREAD.sched is not None:
+            THREAD.sched.check_date(call.format("..."), date)
+        return date
     delay: object = in_seconds(when)
     if isinstance(delay, bool) or not (isinstance(delay, (int, float)) and delay < LONGEST_DELAY):
         raise BadArgument(
