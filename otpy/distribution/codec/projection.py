@@ -8,10 +8,13 @@ more of them apart. The set of their tokens goes into the digest. So every scala
 number and order of long stretches of equal containers in a cycle may not.
 
 Attributes beside the fields do not count, because a copy may lack them.
+
+Raft stores digests with ``loose_dicts``, so a change of that digest needs a new version of its file.
 """
 
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from itertools import chain, zip_longest
 from operator import attrgetter, length_hint
@@ -37,6 +40,8 @@ SHORT_TEXT = 250  # characters of a text that needs no token
 MANY = 32  # members from which a container is hashed by columns, which is faster
 MAX_COLUMNS = 100  # limits the work that is repeated for a shared object
 MAX_TOKEN = 1024  # bytes of a scalar that is its own token; every short text fits
+MAX_SORTED = 10_000  # keys of a dict that are sorted, because no other thread runs meanwhile
+EMPTY_DEFAULTS = (int, float, bool, str, list, set, dict)
 SETS, SCALARS = ("set", "frozenset"), PLAIN | {Atom, *TEXTS}
 Members = Callable[[Any], Sequence[Any]]
 
@@ -44,9 +49,10 @@ Members = Callable[[Any], Sequence[Any]]
 class Projection(Packing):
     """Digests one value, with the oldest names of classes and fields, and without ``leave_out``."""
 
-    def __init__(self, leave_out: Collection[str]) -> None:
+    def __init__(self, leave_out: Collection[str], loose_dicts: bool = False) -> None:
         super().__init__(Form.STORED)
         self.leave_out = frozenset(leave_out)
+        self.loose_dicts = loose_dicts
         self.scalars = SCALARS | frozen_classes()
         self.used: set[str] = set()  # what was kept, as "module:Class" and "module:Class.field"
         self.tokens: dict[int, Raw | Ext | None] = {}  # by the id of an object
@@ -136,6 +142,8 @@ class Projection(Packing):
         """Return the name of a container's class, and a function that gives its members."""
         if kind is deque:
             return "deque", lambda one: (*one, one.maxlen)
+        if self.loose_dicts and kind in (dict, defaultdict, Counter):
+            return "dict", _loose_members
         if kind is defaultdict:
             return "defaultdict", lambda one: (*one, *one.values(), one.default_factory)
         if kind in MAPPINGS:
@@ -177,6 +185,21 @@ class Projection(Packing):
         else:
             members = [*map(self.tokens.get, map(id, members), members)]
         return Ext(1, sha256(write((name, members))).digest())
+
+
+def _loose_members(mapping: dict[Any, Any]) -> Sequence[Any]:
+    """Return the keys and values of a dict in sorted order, without those that a read has added."""
+    if getattr(mapping, "default_factory", None) in EMPTY_DEFAULTS:
+        mapping = {key: value for key, value in mapping.items() if not _is_empty(value)}
+    if len(mapping) <= MAX_SORTED:
+        with suppress(TypeError):  # keys that cannot be sorted keep their order
+            keys = sorted(mapping)
+            return (*keys, *map(mapping.get, keys))
+    return (*mapping, *mapping.values())
+
+
+def _is_empty(value: Any) -> bool:
+    return type_of(value) in EMPTY_DEFAULTS and not value
 
 
 def _needs_token(value: Any) -> bool:
