@@ -60,17 +60,6 @@ def test_a_missing_field_without_a_default_is_named_with_its_class(kind):
 
 
 @kinds
-def test_an_unknown_field_is_left_out_of_a_message_with_one_warning(kind, caplog):
-    new = order("item: str; note: str = ''", kind)
-    messages = [encode(new(item="tea", note="hot")), encode([new(item="tea")] * 20)]
-    old = order("item: str", kind)
-    assert [*map(decode, messages)] == [old(item="tea"), [old(item="tea")] * 20]
-    (warning,) = caplog.messages
-    assert f"{NAME}:Order" in warning
-    assert warning.endswith(": note")
-
-
-@kinds
 @pytest.mark.parametrize("count", [1, 20])
 def test_an_exact_reader_refuses_an_unknown_field_unless_it_has_its_default(kind, count):
     new = order("item: str; note: str = ''", kind)
@@ -220,12 +209,18 @@ def test_a_parameter_of_a_conversion_with_a_default_is_optional():
     assert [*map(decode_exact, written)] == [new(2000), new(2)]
 
 
-def test_a_conversion_that_cannot_run_is_warned_of(caplog):
+def test_a_conversion_that_lacks_a_field_makes_the_value_unreadable():
     data = encode(order("price: float")(9.95))
     order("cents: int = 0", formerly="convert={'cents': lambda prise: prise}, removed='price'")
-    decode(data)
-    (warning,) = caplog.messages
-    assert "default of 'cents', because its conversion lacks prise" in warning
+    with pytest.raises(DecodeError, match=r"lacks the field 'prise'.*prise=None"):
+        decode(data)
+    order("cents: int = 0", formerly="convert={'cents': lambda prise=None: 1}, removed='price'")
+    assert decode(data).cents == 0
+
+
+def test_a_value_that_is_older_than_the_converted_field_gets_the_default():
+    data = encode_stored(order("item: str")("tea"))
+    assert order("item: str; cents: int = 0", formerly=CENTS)("tea") == decode_exact(data)
 
 
 def test_a_conversion_that_raises_makes_the_value_unreadable():

@@ -25,6 +25,7 @@ from otpy.distribution.codec import (
     encode,
     encode_key,
     encode_stored,
+    encode_whole,
 )
 from otpy.distribution.codec.format import ROWS
 from tests.distribution.releases import release
@@ -135,7 +136,6 @@ class Price:
 
 def test_a_setter_runs_again_only_if_it_stores_outside_the_instance(again):
     price = Price(2, 1, 7)
-    price.itself = price
     price = again(price)
     assert (price.net, price.tax, price.rank) == (200, 100, 7)
 
@@ -189,29 +189,54 @@ def test_a_generic_model_keeps_its_arguments(again):
 SHOP = "@dataclass\nclass Order:\n    lines: list\n"
 
 
-def test_an_attribute_that_cannot_travel_is_left_behind_with_one_warning(again, caplog):
+stored_ways = pytest.mark.parametrize("again", ["stored", "cycle"], indirect=True)
+
+
+@pytest.mark.parametrize("write", [encode, encode_whole])
+@pytest.mark.parametrize("count", [1, 2, 9])
+@pytest.mark.parametrize("value", [threading.Lock(), "\ud800", [Box(1, threading.Lock())]])
+def test_a_message_or_a_save_refuses_an_attribute_that_cannot_travel(write, count, value):
+    order = release(SHOP).Order([])
+    order.address = value
+    with pytest.raises(NotSendable, match=r"\.address.*cached_property"):
+        write([order] * count)
+
+
+@stored_ways
+def test_a_hand_off_leaves_such_an_attribute_behind_with_one_error(again, caplog):
     order = release(SHOP).Order([])
     shared = [Box(1), threading.Lock()]
     order.locks, order.text, order.paid = {"a": shared, "b": shared}, "\ud800", Box(2)
     for _ in range(2):
         assert vars(again(order)) == {"lines": [], "paid": Box(2)}
-    assert len(caplog.messages) == 2
+    assert [one.levelname for one in caplog.records] == ["ERROR"] * 2
     assert "Order is copied without its attribute locks" in caplog.text
 
 
-def test_a_reference_to_the_parent_is_stored_and_does_not_stop_a_message():
+@pytest.mark.parametrize("write", [encode, encode_whole])
+def test_an_exception_travels_without_such_an_attribute(write):
+    error = release("class Refusal(Exception): pass").Refusal("no")
+    error.response, error.status = threading.Lock(), 503
+    assert vars(decode(write(error))) == {"status": 503}
+
+
+def test_a_reference_to_the_parent_is_stored_and_refused_in_a_message():
     parent = Box(0, set(map(Box, range(50))))
     for child in parent.held:
         vars(child).update(parent=parent, paid=True)
-    assert all(one.paid and not hasattr(one, "parent") for one in decode(encode(parent)).held)
-    stored = decode_exact(encode_stored(parent))
+    with pytest.raises(NotSendable, match="leads back"):
+        encode(parent)
+    stored = decode_exact(encode_whole(parent))
     assert all(one.parent is stored for one in stored.held)
 
 
-def test_a_cycle_that_cannot_be_stored_is_left_behind(again):
+@stored_ways
+def test_a_cycle_that_cannot_be_stored_is_left_behind_or_refused(again):
     pair = Pair(1)
     pair.itself, pair.paid = (pair,), True
     assert vars(again(pair)) == {"paid": True}
+    with pytest.raises(NotSendable):
+        encode_whole(pair)
     child = Box(1)
     vars(child).update(parent=Box(0, frozenset([child])), paid=True)
     assert all(one.paid for one in again(child.parent).held)
@@ -220,27 +245,43 @@ def test_a_cycle_that_cannot_be_stored_is_left_behind(again):
     assert again(pair) == pair
 
 
-def test_attributes_with_countless_paths_between_them_are_sent_in_bounded_size():
+def test_attributes_with_countless_paths_between_them_are_refused_in_a_message():
     boxes = [Box(0), Box(1)]
-    for number in range(2, 150):
+    for number in range(2, 60):
         boxes.append(Box(number))
         vars(boxes[-1]).update(left=boxes[-2], right=boxes[-3])
-    data = encode(boxes[-1])
-    assert len(data) < 1 << 20
-    assert decode(data).left.right == Box(146)
+    with pytest.raises(NotSendable, match="too many other attributes"):
+        encode(boxes[-1])
+    assert decode(encode_whole(boxes[-1])).left.right == Box(56)
 
 
-@pytest.mark.parametrize("write", [encode, encode_stored])
-@pytest.mark.parametrize("cycle", [False, True])
-def test_an_attribute_that_the_reader_cannot_make_does_not_harm_the_fields(write, cycle, caplog):
-    shop = release(SHOP + "class Helper(Order): pass")
+HELPER = SHOP + "class Helper(Order): pass"
+
+
+@pytest.mark.parametrize("write", [encode, encode_whole])
+def test_an_attribute_that_the_reader_cannot_make_is_hidden_and_travels_on(write, caplog):
+    shop = release(HELPER)
     order = shop.Order([1])
-    order.helper = shop.Helper([])
-    order.helper.other = order.helper if cycle else None
+    order.helper = shop.Helper([2])
     data = write(order)
     release(SHOP)
-    assert vars(decode(data, write is encode_stored)) == {"lines": [1]}
+    order = decode(data, write is encode_whole)
+    assert vars(order) == {"lines": [1]}
     assert "Helper is not loaded" in caplog.text
+    data = write(order)
+    shop = release(HELPER)
+    assert decode(data).helper == shop.Helper([2])
+
+
+def test_a_stored_cycle_through_an_attribute_that_the_reader_cannot_make_is_refused():
+    shop = release(HELPER)
+    order = shop.Order([1])
+    order.helper = shop.Helper([])
+    order.helper.other = order.helper
+    data = encode_whole(order)
+    release(SHOP)
+    with pytest.raises(DecodeError, match="Helper is not loaded"):
+        decode_exact(data)
 
 
 def test_attributes_change_neither_a_key_nor_a_digest():

@@ -1,11 +1,13 @@
 """The attributes of an instance beside its fields, read and set without code of its class."""
 
+import logging
 from contextlib import suppress
 from types import MemberDescriptorType
 from typing import Any
 
+from otpy.distribution.codec._carried import Carried
 from otpy.distribution.codec._conversions import described_type, made_type
-from otpy.runtime._mistakes import warning_named
+from otpy.distribution.codec.missing import Unread
 from otpy.runtime.logger import logger
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
@@ -42,11 +44,14 @@ class Attributes:
         self.slots: dict[str, Any] = {n: one for n, one in slots.items() if n not in self.skipped}
         self.has_dict = bool(kind.__dictoffset__)
         self.origin = getattr(kind, "__pydantic_generic_metadata__", {}).get("origin")
-        self.warned: set[str] = set()
+        self.carried = Carried()
+        self.reported: set[str] = set()
 
     def of(self, instance: Any) -> dict[str, Any]:
         """Return the attributes of an instance."""
         found: dict[str, Any] = {"__class__": described_type(self.kind)} if self.origin else {}
+        if self.carried:
+            found |= self.carried.of(instance)
         if self.has_dict and not self.skipped.issuperset(instance.__dict__):
             for name, value in instance.__dict__.copy().items():
                 if name not in self.skipped:
@@ -64,20 +69,24 @@ class Attributes:
 
     def in_any(self, instances: list[Any]) -> bool:
         """Return whether any of many instances has attributes."""
-        if self.slots or self.origin:
+        if self.slots or self.origin or self.carried:
             return any(map(self.of, instances))
         return self.has_dict and not self.skipped >= _NONE.union(*[x.__dict__ for x in instances])
 
     def restore(self, instance: Any, attributes: dict[str, Any]) -> Any:
-        """Give an instance the attributes that its class has room for here, and return it."""
+        """Give an instance its attributes, and return it."""
         for name, value in attributes.items():
             if name in self.skipped:
                 continue
             try:
-                if name in TYPES:
+                if type_of(value) is Unread:
+                    self.carried.add(instance, name, value)
+                elif name in TYPES:
                     object.__setattr__(instance, name, made_type(value))
                 elif name in self.slots:
                     self.slots[name].__set__(instance, value)
+                elif not self.has_dict:
+                    self.carried.add(instance, name, value)
                 elif value is None and name.startswith(_ITSELF):
                     instance.__dict__[name.removeprefix(_ITSELF)] = [instance]
                 else:
@@ -86,15 +95,14 @@ class Attributes:
                 self.leave(name, error)
         return instance
 
+    def may_leave(self, name: str) -> bool:
+        """Return whether an attribute is a mere detail, such as the response in an HTTP error."""
+        return name in TYPES or issubclass(self.kind, BaseException)
+
     def leave(self, name: str, why: object) -> None:
-        """Warn once that an attribute is left behind."""
-        if name not in self.warned:
-            self.warned.add(name)
+        """Log once that an attribute is left behind, where nobody can be refused."""
+        if name not in self.reported:
+            self.reported.add(name)
+            level = logging.WARNING if self.may_leave(name) else logging.ERROR
             what = "type arguments" if name in TYPES else f"attribute {name}"
-            LOG.warning(
-                "a %s is copied without its %s: %s",
-                class_name(self.kind),
-                what,
-                why,
-                extra=warning_named("uncopied_attribute"),
-            )
+            LOG.log(level, "a %s is copied without its %s: %s", class_name(self.kind), what, why)

@@ -10,6 +10,7 @@ import builtins
 import collections
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import cached_property
 from operator import attrgetter
 from types import BuiltinFunctionType, CodeType, FunctionType
@@ -135,7 +136,6 @@ class Layout:
         self.released_fields: int | None = getattr(kind, "__released_fields__", None)
         self.open = False  # true if an instance is refused where its attributes cannot go
         self.shapes: dict[tuple[bool, bool], bytes] = {}  # by the options of ``shape_of``
-        self.warned = False  # true once an unknown field has been logged
         self.attributes = Attributes(kind, self.names)
         self.values = self.reader()
 
@@ -202,6 +202,17 @@ class Layout:
         """Set the fields of an instance from ``blank``."""
         for name, value in zip(self.names, values, strict=True):
             object.__setattr__(blank, name, value)
+
+    def set_by_setters(self, value_of: Callable[[str], Any]) -> dict[str, Any]:
+        """Return the attributes that the fields' setters give to a spare instance."""
+        try:
+            spare = self.blank()
+            for name in sorted(self.attributes.setters):
+                with suppress(KeyError):  # the writer's class lacks this field
+                    object.__setattr__(spare, name, value_of(name))
+        except Exception:  # noqa: BLE001 - a setter may raise anything
+            return {}
+        return self.attributes.of(spare)
 
 
 class ConvertedLayout(Layout):

@@ -30,11 +30,8 @@ from otpy.distribution.codec.layouts import (
 )
 from otpy.distribution.codec.naming import LIBRARY_ADVICE, loaded, newest
 from otpy.runtime._current import ends_caller
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
 from otpy.terms.texts import text_of
 
-LOG = logger("otpy.mesh")
 MAX_PLANS = 4096  # plans that are kept
 Getter = Callable[[Sequence[Any], dict[str, Any]], Any]  # it gets the written and earlier values
 _read_shape = msgspec.msgpack.Decoder(tuple[str, list[str], dict[str, bytes]]).decode
@@ -111,6 +108,20 @@ class Plan:
             f"{renaming}If the field is new, give it a default, which all older values then get"
         )
 
+    def _why_unconverted(self, field: str, source: str) -> str:
+        """Return the error text for a value that lacks a field which a conversion needs."""
+        return (
+            f"the value of {self.name} lacks the field {source!r}, which the conversion of "
+            f"{field!r} needs. It has the fields {', '.join(self._positions)}. Correct the "
+            f"parameter's name, or give it a default, as in {source}=None"
+        )
+
+    def _has_spare_fields(self) -> bool:
+        """Return whether a written field is neither taken nor named by any conversion."""
+        conversions = self.layout.changes.converted.values()
+        converted = {self._position_of(name) for one in conversions for name in one.sources}
+        return not {*self._positions.values()} <= {*self.taken.values(), *converted}
+
     def _match(self) -> dict[str, int]:
         """Return the position of the written value for each field that has one."""
         names, renamed = self.layout.names, self.layout.changes.renamed
@@ -131,15 +142,9 @@ class Plan:
             if not lacking or (lacking <= conversion.optional and lacking != {*sources}):
                 given = {one: at for one, at in sources.items() if at is not None}
                 return self._converting(name, conversion.function, given)
-            if position is None and name in self.layout.defaults:
-                text = "values of %s get the default of %r, because its conversion lacks %s"
-                LOG.warning(
-                    text,
-                    self.name,
-                    name,
-                    ", ".join(sorted(lacking)),
-                    extra=warning_named("incomplete_conversion"),
-                )
+            is_older = lacking == {*sources} and not self._has_spare_fields()
+            if position is None and not (is_older or lacking <= conversion.optional):
+                raise DecodeError(self._why_unconverted(name, min(lacking - conversion.optional)))
         if position is not None:
             self.used.add(position)
             return lambda values, _: values[position]

@@ -13,8 +13,8 @@ that a long chain needs no recursion.
 A tuple cannot be blank, and an instance that is hashed by its fields cannot be a key while it is.
 Such *rigid* objects are made first, and the containers in them become blanks instead.
 
-A reader cannot drop a part of a cycle. So a value with both cycles and attributes is written twice,
-and a reader that fails on the ``WHOLE`` one takes the one without attributes.
+A value with both cycles and attributes is written twice: without its attributes, and ``WHOLE``. The
+reader takes the whole one, and refuses it if a part of a cycle is missing.
 """
 
 import enum
@@ -262,6 +262,9 @@ class GraphPacking(Packing):
         assert isinstance(shape, bytes)
         return self.table.setdefault(shape, len(self.table))
 
+    def written(self, shape: bytes | int) -> None:
+        """Do nothing, because a graph numbers its shapes in advance."""
+
     def key_of(self, value: Any, depth: int) -> bytes:
         """The key by which a member of a set is sorted."""
         return _sorting_key(self, value, depth)
@@ -354,20 +357,25 @@ def post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) -
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(value: Any) -> bytes:
-    """The bytes of a value with its shared objects. Raises what ``Packing.put`` raises."""
+def pack_shared(value: Any, is_whole: bool) -> bytes:
+    """The bytes of a value with its shared objects. Raises what ``Packing.put`` raises.
+
+    Unless ``is_whole`` is true, attributes that cannot be packed are left behind.
+    """
     search = Search(value, immutable=True, attributes=True)
     if not search.numbered:
         tree = Packing(Form.STORED)
+        tree.is_whole = is_whole
         tree.put(value)
         return tree.get()
     packing = GraphPacking(value, search, True)
+    packing.is_whole = is_whole
     try:
         whole = packing.graph()
     except Unfit as error:
-        if not (packing.has_attributes and packing.has_cycles):
+        if is_whole or not (packing.has_attributes and packing.has_cycles):
             raise
-        LOG.warning("a value with a cycle is stored with its fields only: %s", error)
+        LOG.error("a value with a cycle is stored with its fields only: %s", error)
         whole = b""
     if packing.has_attributes and packing.has_cycles:
         return GraphPacking(value, Search(value, immutable=True), False).graph(whole)

@@ -2,7 +2,9 @@
 
 An instance or name that cannot be made here becomes a ``Missing``, which replaces the instance
 around it in turn. The whole value is refused only if a ``Missing`` is left at the end. So a field
-that this node does not know can be dropped, although its class is unknown, too.
+that this node does not know does no harm, although its class is unknown, too.
+
+Such a field becomes an attribute, and a node with the newer class takes it back from there.
 """
 
 import enum
@@ -27,6 +29,7 @@ from otpy.distribution.codec.format import (
 )
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.matching import Plan, plan_for
+from otpy.distribution.codec.missing import Missing, Unread
 from otpy.distribution.codec.naming import (
     LateModule,
     loaded,
@@ -37,26 +40,14 @@ from otpy.distribution.codec.naming import (
 )
 from otpy.distribution.codec.packing import COLLECTIONS, key_or_none
 from otpy.distribution.codec.text_values import FROM_TEXT
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
 from otpy.terms.errors import OtpyError, ProcessExit
-from otpy.terms.gaps import Gap
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
-LOG = logger("otpy.mesh")
 _SEQUENCES = (list, tuple, set, frozenset, deque)
 _MAPPINGS = (dict, *COLLECTIONS.values())
-
-
-class Missing(Gap):
-    """Stands for a value that cannot be made here. ``key`` has its bytes, if they are known."""
-
-    def __init__(self, error: DecodeError, key: bytes | None = None) -> None:
-        self.why = str(error)
-        self.key = key
 
 
 class Unpacking:
@@ -64,7 +55,7 @@ class Unpacking:
 
     parts: Sequence[bytes] = ()  # the buffers that were sent beside the value
     shared = False  # true on a thread that must not run code of users' classes
-    exact = False  # true if no unknown field may be dropped
+    exact = False  # true if unknown fields must have their defaults
     # Set only when a value needs them.
     shapes: tuple[bytes, ...] = ()
     missing = False  # true once there is a ``Missing``
@@ -115,60 +106,59 @@ class Unpacking:
             if plan.runs_code and self.shared:
                 raise RunsCode
             if self.missing and (missing := missing_in(map(values.__getitem__, plan.used))):
-                return Missing(DecodeError(missing.why))  # without the key of a part
-            if plan.unknown:
-                self._drop_unknown(plan, values)
-            if plan.is_plain:
+                raise DecodeError(missing.why)
+            if plan.is_plain and not plan.unknown:
                 return plan.make(*values)
+            attributes = self._unknown(plan, values)
             if plan.has_attributes:
-                values = [*values[:-1], self._readable(plan, values)]
+                attributes |= self._readable(plan, values)
+            fields = [*values[: plan.count - plan.has_attributes], attributes]
             if plan.converts and self.unfilled and plan.layout.can_be_blank:
                 blank = plan.layout.blank()
-                self.postponed.append((plan, blank, values))
+                self.postponed.append((plan, blank, fields))
                 return blank
-            return _completed(plan, None, values)
+            return _completed(plan, None, fields)
         except (RunsCode, MemoryError):
             raise
         except Exception as error:  # noqa: BLE001 - the code of the class may raise anything
-            return self.miss(DecodeError(tags.why_unreadable(error)))
+            failure = self.miss(DecodeError(tags.why_unreadable(error)))
+            is_by_name = type(shape) is bytes
+            return failure.written_as(tags.RECORD, shape, *values) if is_by_name else failure
 
     def _readable(self, plan: Plan, values: Sequence[Any]) -> dict[str, Any]:
-        """Return those of the written attributes that could be made here."""
+        """Return the written attributes."""
         layout, written, found = plan.layout, values[-1], dict[str, Any]()
+        unread: dict[str, Any] = {}
         if type_of(written) is list:
             written = dict(zip(written[::2], written[1::2], strict=True))
         for name, value in written.items():
             if self.shared and name in TYPES:
                 raise RunsCode
-            if self.missing and (missing := missing_in([value])) is not None:
-                layout.attributes.leave(name, missing.why)
-            elif name is not None and name not in layout.changes.removed:
+            if name is None or name in layout.changes.removed:
+                continue
+            if not (self.missing and (missing := missing_in([value]))):
                 found[name] = value
+            elif name in layout.names:  # an older node has carried this field here
+                raise DecodeError(missing.why)
+            else:
+                layout.attributes.leave(name, missing.why)
+                unread[name] = Unread(value)
         if layout.attributes.setters and len(found) < len(written):
-            with suppress(Exception):  # a setter may make again what was left behind
-                spare = layout.blank()
-                for name in sorted(layout.attributes.setters & plan.taken.keys()):
-                    object.__setattr__(spare, name, values[plan.taken[name]])
-                return layout.attributes.of(spare) | found
-        return found
+            # A setter may make again what was left behind.
+            found = layout.set_by_setters(lambda name: values[plan.taken[name]]) | found
+        return unread | found
 
-    def _drop_unknown(self, plan: Plan, values: Sequence[Any]) -> None:
-        """Warn of fields that the class lacks. An exact reader raises ``DecodeError`` instead."""
-        if self.exact:
-            for field in plan.unknown:
-                value = values[field.position]
+    def _unknown(self, plan: Plan, values: Sequence[Any]) -> dict[str, Any]:
+        """Return the fields that the class lacks. An exact reader accepts only their defaults."""
+        found: dict[str, Any] = {}
+        for field in plan.unknown:
+            value = values[field.position]
+            if self.exact:
                 key = value.key if isinstance(value, Missing) else key_or_none(value)
                 if key is None or key != field.default:
                     raise DecodeError(plan.why_unknown(field.name))
-        elif not plan.layout.warned:
-            plan.layout.warned = True
-            LOG.warning(
-                "values of %s arrive with fields that the class lacks on this node, and are read "
-                "without them: %s",
-                plan.name,
-                ", ".join(field.name for field in plan.unknown),
-                extra=warning_named("unknown_fields"),
-            )
+            found[field.name] = Unread(value) if self.missing and missing_in([value]) else value
+        return found
 
     def graph(self, packed: list[Any]) -> Any:
         """Return the value of a ``GRAPH``: see ``sharing.py``."""
@@ -180,16 +170,13 @@ class Unpacking:
         if tags.WHOLE in self.blanks:
             reader = Unpacking()
             reader.exact = self.exact
-            try:
-                return reader.whole(reader.graph(read(self.blanks[tags.WHOLE])))
-            except Exception as error:  # noqa: BLE001 - the code of a class may raise anything
-                LOG.warning("a value with a cycle is read with its fields only: %s", error)
+            return reader.whole(reader.graph(read(self.blanks[tags.WHOLE])))
         for number, entry in zip(entries[::2], entries[1::2], strict=True):
             made = self.unpack(entry)
             if self.missing and (missing := missing_in([made])) is not None:
                 if number in objects:  # other objects hold its blank already
                     raise DecodeError(missing.why)
-                made = missing
+                made = made if made is missing else missing.of_container()
             if number in objects:
                 self._fill(objects[number], made)
                 self.unfilled -= 1
@@ -225,11 +212,14 @@ class Unpacking:
 
 
 def _completed(plan: Plan, blank: Any, values: Sequence[Any]) -> Any:
-    """Return the instance for some written values, which is ``blank`` unless that is None."""
+    """Return the instance for written values, of which the last one is a dict of attributes.
+
+    The instance is ``blank``, unless that is None.
+    """
     fields = values[: len(plan.layout.names)] if plan.same else plan.arranged(values)
     if plan.refills:  # the ``__post_init__`` of a Struct cannot be skipped, only undone
         blank = plan.layout.make(*fields)
-    return _built(plan.layout, blank, fields, values[-1] if plan.has_attributes else {})
+    return _built(plan.layout, blank, fields, values[-1])
 
 
 def _built(layout: Layout, made: Any, fields: Sequence[Any], attributes: dict[str, Any]) -> Any:
@@ -289,8 +279,8 @@ def _made_rows(reader: Unpacking, items: list[Any]) -> list[Any]:
     shape = reader.shape(shape)
     try:
         plan = plan_for(shape, reader.exact)
-    except DecodeError as error:
-        return [reader.miss(error)] * len(columns[0])
+    except DecodeError:
+        return [reader.instance(shape, row) for row in zip(*columns, strict=True)]
     beside, is_simple = plan.layout.attributes, plan.same and not (plan.runs_code or reader.missing)
     if plan.has_attributes and is_simple and not plan.layout.changes.removed:
         return [*map(beside.restore, map(plan.make, *columns[:-1]), columns[-1])]
@@ -325,7 +315,7 @@ def _made_named(reader: Unpacking, items: list[Any]) -> Any:
     try:
         return loaded_function(names)
     except DecodeError as error:
-        return reader.miss(error)
+        return reader.miss(error).written_as(tags.NAMED, names)
 
 
 def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
@@ -345,7 +335,8 @@ def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
             bits |= _member(kind, flag).value
         return kind(bits)
     except DecodeError as error:
-        return reader.miss(error, write((tags.ENUM, oldest(str(names)), member)))
+        key = write((tags.ENUM, oldest(str(names)), member))
+        return reader.miss(error, key).written_as(tags.ENUM, names, member)
 
 
 def _member(kind: type[enum.Enum], name: Any) -> Any:
@@ -358,7 +349,7 @@ def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
     name, content, option = items
     kind = COLLECTIONS.get(name)
     if isinstance(option, Missing):
-        return option
+        return option.of_container()
     if kind is None:
         return reader.miss(DecodeError(f"this version of Python has no {shown(name):.40}"))
     if type_of(content) is not (list if kind is deque else dict):
@@ -399,7 +390,7 @@ def _made_module(reader: Unpacking, items: list[Any]) -> Any:
 def _made_error(reader: Unpacking, items: list[Any]) -> Any:
     kind, args, state = items
     if reader.missing and (missing := missing_in(items)) is not None:
-        return missing
+        return missing.of_container()
     if not (isinstance(kind, type) and issubclass(kind, (OtpyError, ProcessExit))):
         raise DecodeError(f"{shown(kind):.80} is not an exception of otpy")
     if reader.shared and kind.__module__.partition(".")[0] != "otpy":
