@@ -58,6 +58,7 @@ only in memory, so keep at least one node up until you have deployed code that c
 
 from inspect import Signature
 from pathlib import PurePath
+from types import EllipsisType
 from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 
 from otpy import gen_server
@@ -134,7 +135,7 @@ class HordeOptions(TypedDict, total=False):
     limit_moves: bool
     distribute_moves: bool
     hand_off_timeout: Seconds | None
-    store: Store | None
+    store: Store
     store_concurrency: int
     max_running_keys: int | None
     recover_keys: bool
@@ -162,7 +163,7 @@ class DynamicSupervisor:
 def start_link(
     *,
     name: Name,
-    store: ByName[Store | None] = None,
+    store: ByName[Store | EllipsisType] = ...,
     idle_timeout: Seconds | None = None,
     max_running_keys: int | None = None,
     max_running_tasks: int = 100,
@@ -200,6 +201,7 @@ def start_link(
     me = current_for_blocking("horde.dynamic_supervisor.start_link")
     if strategy != "one_for_one":
         raise wrong_flag("invalid_strategy", strategy, "the strategy one_for_one")
+    _check_store(store)
     check_members(members)
     check_intensity(max_restarts, max_seconds)
     if max_children is not None and not is_whole(max_children, 0):
@@ -260,7 +262,7 @@ def start_link(
         idle_timeout=idle,
         save_interval=interval,
         share_saves=share_saves,
-        table=None if store is None else table_at(store, local_key(name)),
+        table=None if store is ... else table_at(store, local_key(name)),
         store_concurrency=store_concurrency,
         max_running_keys=max_running_keys,
         recover_keys=recover_keys,
@@ -268,9 +270,17 @@ def start_link(
         max_running_tasks=max_running_tasks,
     )
     start_on_demand(me.node, GATEWAY, Gateway)
-    if store is not None:
+    if store is not ...:
         add_questions(me.node)
     return gen_server.start_link(HordeServer, (options, key_options), name=name)
+
+
+def _check_store(store: object) -> None:
+    if store is None:
+        raise BadArgument(
+            "store=None would save nothing. If the URL comes from a setting or an environment "
+            "variable, that is missing. If the horde is to have no database, leave store= out"
+        )
 
 
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
@@ -294,8 +304,9 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     ``store`` makes the servers durable. It is the URL of an SQLite, PostgreSQL or MySQL database,
     or a function that returns the URL. In Django, pass ``DatabaseStore()``. All nodes need the same
     database, and each node opens at most two connections for it. The horde saves the states in the
-    table ``otpy_keys``, except for classes that have their own ``save_state``. By default, states
-    are kept only in memory.
+    table ``otpy_keys``, except for classes that have their own ``save_state``. Without this option,
+    states are kept only in memory. ``store=None`` is refused, because it usually comes from a
+    missing setting.
 
     ``idle_timeout`` stops a server that has had no call or cast for this long. The next request
     starts the server again, but a state that was not saved is lost. By default, idle servers keep
@@ -432,6 +443,7 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     """
     check_ported("horde.child_spec", options)
     check_keys("horde.dynamic_supervisor.child_spec", options, HordeOptions)
+    _check_store(options.get("store", ...))
     if "name" not in options:
         raise BadArgument("horde.dynamic_supervisor.child_spec: a name is required")
     return ChildSpec(

@@ -117,10 +117,15 @@ class Unlocked(Locked):
         return state[1]
 
 
+def horde_spec(name, store=None, **options):
+    """Return the specification of a horde, which has no database if ``store`` is None."""
+    return horde.child_spec(name=name, **({} if store is None else {"store": store}), **options)
+
+
 def start(hosts=None, **options):
     """Start the horde, on all nodes or on those whose names begin with one of these letters."""
     if hosts is None or self_pid().node[0] in hosts:
-        child = horde.child_spec(name="carts", **options)
+        child = horde_spec("carts", **options)
         process.unlink(supervisor.start_link([child], strategy="one_for_one"))
 
 

@@ -11,6 +11,7 @@ from otpy.distribution.codec import encode_stored
 from otpy.horde._routing.key_values import identity
 from otpy.horde._rows.row import row_of
 from otpy.horde._storage.table import StateRow, Write
+from tests.horde.carts import horde_spec
 
 PATIENCE = 60.0  # seconds
 NEW = {"status": "new", "cents": 0, "coupon": None, "customer": None}
@@ -171,9 +172,7 @@ class Shop:
 
     def start(self, **options):
         self.stop()
-        self.case.start_supervised(
-            horde.child_spec(name="shop", **{"store": self.db.url} | options)
-        )
+        self.case.start_supervised(horde_spec("shop", **{"store": self.db.url} | options))
         self.is_running = True
 
     def stop(self):

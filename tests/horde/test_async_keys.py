@@ -9,6 +9,7 @@ import pytest
 from otpy import GenServer, NoReply, Ok, Reply, WouldBlockLoop, gen_server, horde, process
 from otpy.runtime._current import has_gil
 from otpy.testing import eventually
+from tests.horde.carts import horde_spec
 
 PATIENCE = 60.0  # seconds
 NOTES = SimpleQueue()
@@ -105,7 +106,7 @@ def expect_refusals(callbacks):
 @pytest.mark.parametrize("cls", [Blocker, CallbackBlocker, TableBlocker])
 def test_a_blocking_call_raises_in_each_callback(start_supervised, tmp_path, cls):
     store = f"sqlite:///{tmp_path}/keys.db" if cls is TableBlocker else None
-    start_supervised(horde.child_spec(name="keys", store=store))
+    start_supervised(horde_spec("keys", store))
     for request in ("call", cls.read(), cls.coroutine()):
         horde.call("keys", (cls, 1), request, PATIENCE)
     horde.cast("keys", (cls, 1), "cast")
@@ -127,7 +128,7 @@ def test_a_blocking_call_raises_for_alarms_tasks_and_watchers(start_supervised, 
 @pytest.mark.skipif(not has_gil(), reason="Python may postpone freeing what threads have shared")
 def test_a_stopped_key_is_freed_without_a_garbage_collection(node, start_supervised, tmp_path, cls):
     store = f"sqlite:///{tmp_path}/keys.db" if cls is TableBlocker else None
-    start_supervised(horde.child_spec(name="keys", store=store))
+    start_supervised(horde_spec("keys", store))
     pid = horde.call("keys", (cls, 1), cls.coroutine(), PATIENCE)
     server = weakref.ref(node.procs[pid].server.module)
     gc.disable()

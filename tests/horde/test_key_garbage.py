@@ -29,7 +29,7 @@ from otpy.horde import dynamic_supervisor
 from otpy.runtime.scheduler import GreenProcess
 from otpy.testing import eventually
 from tests.helpers.nodes import cluster as cluster
-from tests.horde.carts import Store
+from tests.horde.carts import Store, horde_spec
 
 KEYS = 20
 TIMEOUT = 30.0
@@ -128,7 +128,7 @@ def _without_collections_and_log():
 
 def keys(folder, has_table, **options):
     store = f"sqlite:///{folder}/keys.db" if has_table else None
-    return horde.child_spec(name="keys", store=store, **options)
+    return horde_spec("keys", store, **options)
 
 
 def start(child):

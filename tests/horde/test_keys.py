@@ -1,6 +1,7 @@
 """A process for each key, on simulated nodes."""
 
 import asyncio
+import threading
 from uuid import UUID
 
 import pytest
@@ -37,7 +38,6 @@ from tests.horde.carts import (
     AsyncCart,
     AwaitingCart,
     Cart,
-    Locked,
     SavedAsyncCart,
     SavedCart,
     SavedThreadCart,
@@ -331,8 +331,17 @@ def test_casts_that_are_given_up_are_logged(shop, caplog):
     assert "no process for 300 s" in second
 
 
+class Locking(Cart):
+    """A cart whose state cannot be sent once it has had a request."""
+
+    def handle_call(self, request, from_, items):
+        items = items[1] if type(items) is tuple else items
+        result = super().handle_call(request, from_, items)
+        return Reply(result.reply, (threading.Lock(), items))
+
+
 def test_hand_off_chooses_what_moves_and_a_state_that_cannot_is_reported(shop, caplog):
-    for cls, expected in ((Unlocked, [1, 2]), (Locked, [2])):
+    for cls, expected in ((Unlocked, [1, 2]), (Locking, [2])):
         assert errors(caplog) == []
         s = shop(cls)
         home, other, _ = s.places()

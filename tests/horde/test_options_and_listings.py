@@ -70,3 +70,9 @@ def test_an_update_does_not_bring_back_a_name_that_was_lost_meanwhile():
         assert registry.lookup(*key) == []
 
     Simulation(1).run(update)
+
+
+@pytest.mark.parametrize("start", [horde.child_spec, dynamic_supervisor.start_link])
+def test_a_missing_setting_does_not_switch_saving_off(start):
+    with pytest.raises(BadArgument, match=r"store=None.*leave store= out"):
+        start(name="carts", store={}.get("DATABASE_URL"))

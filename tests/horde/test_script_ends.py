@@ -42,7 +42,7 @@ class Own(Count):
         return True
 
 def tree(store="sqlite:///keys.db"):
-    return [horde.child_spec(name="h", store=store, save_interval=60)]
+    return [horde.child_spec(name="h", save_interval=60, **({"store": store} if store else {}))]
 
 def start():
     return supervisor.start_link(tree())

@@ -10,7 +10,7 @@ from otpy import process
 from otpy._system.dates import datetime
 from otpy.behaviours._methods import MethodCall, request_name
 from otpy.behaviours._requests import Request, Untyped
-from otpy.distribution.codec import decode, encode_stored
+from otpy.distribution.codec import decode, encode_stored, encode_whole
 from otpy.distribution.codec._copying import copied
 from otpy.horde._api.alarms import timestamp
 from otpy.horde._api.frozen_dates import time_for_date
@@ -166,7 +166,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
         args = ()
     if type(function) is not MethodCall:
         name = _checked_name(function, args, keywords)
-        work = encode_stored((function, args, keywords), f"the task {name}")
+        work = encode_whole((function, args, keywords), f"the task {name}")
         # A time in the past would jump the queue, and make the task look overdue.
         return _add(loop, name, work, then, on_error, at=max(at, now), trace=trace)
     is_own = any(base.__name__ == function.owner for base in cls.__mro__)
@@ -260,7 +260,7 @@ def tell(
     if why := why or _why_unsaved(cls, loop.proc.node.own(Hordes).by_name.get(name)):
         raise BadArgument(f"horde.tell cannot send this to {cls.__qualname__}: {why}")
     title = f"{request_name(request)} to {shown(key, MAX_NAME // 2)}"
-    work = encode_stored((name, child, request), f"the request {title}")
+    work = encode_whole((name, child, request), f"the request {title}")
     at = loop.proc.node.clock.wall()
     receiver = _digest_of_key(name, identity)
     trace = saved_trace(is_delayed=False)

@@ -8,7 +8,7 @@ from types import AsyncGeneratorType, FunctionType, GeneratorType
 from typing import Any
 
 from otpy import process
-from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
+from otpy.distribution.codec import DecodeError, decode_exact, encode_whole
 from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks._machines.schedule import HAS_RETURNED, Blocked, Ended, Failed, Outcome
@@ -72,7 +72,7 @@ def why_unfit(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]) ->
 def stored_or_empty(value: Any) -> bytes:
     """Encode a result, an error or a reply; return empty bytes if it cannot be stored."""
     try:
-        return encode_stored(value)
+        return encode_whole(value)
     except NotSendable:
         return b""
 

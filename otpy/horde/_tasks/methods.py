@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy.behaviours._methods import MethodCall, RequestMethod
-from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
+from otpy.distribution.codec import DecodeError, decode_exact, encode_whole
 from otpy.gen_server import GenServer
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
@@ -56,7 +56,7 @@ def saved_method(cls: Server, option: str, given: object) -> bytes | None:
 
 def saved_request(request: MethodCall, parameter: str | None = None) -> bytes:
     """Encode a request whose ``parameter`` gets the outcome. Raises ``NotSendable``."""
-    return encode_stored((request, parameter), f"{request.owner}.{request.name}")
+    return encode_whole((request, parameter), f"{request.owner}.{request.name}")
 
 
 def why_unknown(cls: Server, request: MethodCall) -> str | None:

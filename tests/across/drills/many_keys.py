@@ -82,5 +82,6 @@ def obey():
 
 
 def children():
-    store, interval = os.environ["STORE"] or None, float(os.environ["INTERVAL"]) or None
-    return [horde.child_spec(name="counters", store=store, save_interval=interval), (Task, obey)]
+    store = {"store": os.environ["STORE"]} if os.environ["STORE"] else {}
+    interval = float(os.environ["INTERVAL"]) or None
+    return [horde.child_spec(name="counters", save_interval=interval, **store), (Task, obey)]
