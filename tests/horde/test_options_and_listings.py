@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy import BadArgument, ChildError, NotRegistered, gen_server, process, self_pid
+from otpy import BadArgument, ChildError, NotRegistered, gen_server, horde, process, self_pid
 from otpy.horde import dynamic_supervisor, registry
 from otpy.testing import Simulation
 from tests.horde.shop import A, B, name
