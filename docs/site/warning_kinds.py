@@ -204,42 +204,6 @@ WARNINGS: dict[str, Kind] = {
         remedy="Use the name that the end of the message suggests.",
     ),
     # Values that travel or are saved.
-    "incomplete_conversion": Kind(
-        loggers=("otpy.mesh",),
-        quote="because its conversion lacks",
-        cause=(
-            "A field has a conversion in `@formerly`, but a value has arrived without the old "
-            "fields that the conversion takes. The field gets its default instead."
-        ),
-        remedy=(
-            "Check that the parameters of the conversion have the names of the old fields. If the "
-            "value is older than those fields and the default is right for it, you need not act."
-        ),
-    ),
-    "uncopied_attribute": Kind(
-        loggers=("otpy.mesh",),
-        quote="is copied without its",
-        cause=(
-            "An object was sent or saved without one of its attributes or without its type "
-            "arguments, for the reason at the end of the message."
-        ),
-        remedy=(
-            "If the copy needs the attribute, give it a value that otpy can send. If it is only a "
-            "cache or a connection, you can silence the warning."
-        ),
-    ),
-    "unknown_fields": Kind(
-        loggers=("otpy.mesh",),
-        quote="arrive with fields that the class lacks on this node",
-        cause=(
-            "A value has fields that its class lacks on this node, so the node has read it without "
-            "them. This is expected during a deploy that adds a field."
-        ),
-        remedy=(
-            "Finish the deploy before you rely on the new field. If you have renamed or removed "
-            "the field, declare that with `@formerly`."
-        ),
-    ),
     "unknown_request_argument": Kind(
         loggers=("otpy.gen_server",),
         quote="on this node, and runs without it",

@@ -545,9 +545,12 @@ class NotSendable(OtpyError, TypeError):
     - While a green process encodes a large value, other green processes run and must not change it.
     - A pydantic model's private attributes and an exception's arguments must be sendable, like
       fields. Keys and Raft's comparison of states use only fields.
-    - Other attributes are left behind if they cannot be sent or read. In a message, that includes a
-      reference back to a parent, and may include an attribute that is nested in three others and
+    - Other attributes must be sendable too, in a message and in a durable server's state. A message
+      cannot hold an attribute that leads back to a parent, or that is nested in three others and
       shared by more than 16 instances. Instances with only fields travel several times as fast.
+    - An exception, an exit reason, a horde's hand-off and Raft leave an unsendable attribute behind
+      instead, and log that. If the receiver lacks the class of an attribute's value, the attribute
+      is hidden there, but it travels on with the instance.
     - Generic models keep their type arguments, except unsendable ones such as a ``Field`` inside
       ``Annotated``. Define a subclass for such a model.
     - The factory of a ``defaultdict`` must not be a lambda or a local function.

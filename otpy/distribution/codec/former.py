@@ -42,8 +42,9 @@ def formerly(
     ``fields`` gives the former name, or names, of each renamed field.
 
     ``convert`` gives a function for a field that old values lack. Its parameters name the old
-    fields that it needs; those with a default are optional. A function with a parameter for its
-    own field gets every value, old or new, and must leave a new one as it is.
+    fields that it needs; those with a default are optional. A value that lacks a required one is
+    unreadable, unless it is simply older than all of them. A function with a parameter for its own
+    field gets every value, old or new, and must leave a new one as it is.
 
     ``removed`` lists fields that are gone, whose values may be dropped.
 

@@ -21,8 +21,8 @@ def hand_off(self: Any, state: Any) -> Any:
             return session.items
 
     A server that you reach with ``horde.call`` needs this method only if a part of its state cannot
-    be sent, because by default its whole state moves. In a durable server, the result is also what
-    the horde saves.
+    be sent, because by default its whole state moves. Without the method, such a server does not
+    start. In a durable server, the result is also what the horde saves.
 
     A child of ``horde.dynamic_supervisor.start_child`` keeps nothing unless it has this method. The
     horde suspends the child before the call, and keeps the result until an ``init`` has succeeded,
