@@ -387,7 +387,8 @@ class Driver(InternalServer[Restarts]):
                 dropped = []
             match step:
                 case StopChild(child):
-                    _stop(child, dropped)
+                    with current().node.deadline.restarting(process.self_pid()):
+                        _stop(child, dropped)
                     state.stopped(child)
                 case StartChild(child):
                     ok, value = _start(child, start_or_stand_by)

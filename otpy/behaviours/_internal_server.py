@@ -16,7 +16,7 @@ from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours.results import NoReply
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
-from otpy.runtime._ending.requests import NotesStop
+from otpy.runtime._ending.deadline import NotesStop
 from otpy.runtime._ending.starters import note_returned_starter, plain_starter
 from otpy.runtime.delivery import answer_call
 from otpy.runtime.logger import LOG_THREAD, Logger, logger

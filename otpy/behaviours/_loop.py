@@ -5,6 +5,7 @@ Rules:
 - An exception or a bad result of a callback ends the process through ``terminate``.
 - The reply of a ``Stop`` is sent after ``terminate``, that of a ``Reply`` before
   ``handle_continue``.
+- A supervisor's stop lets a server finish its casts and run ``terminate``: see ``_orderly_end.py``.
 - A system message does not change the timeout of the last result.
 - A process owes an answer from ``take_call`` until it answers the call or passes it on. If the
   process dies before that, the call fails with the exit reason.
@@ -13,6 +14,7 @@ Rules:
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from math import inf
 from traceback import clear_frames, walk_tb
 from types import CoroutineType
 from typing import Any, ClassVar, NoReturn
@@ -23,22 +25,24 @@ from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._coroutines import run_for
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._methods import MethodCall
+from otpy.behaviours._orderly_end import OrderlyEnd
 from otpy.behaviours._singleton import standby as _standby
 from otpy.behaviours._singleton.holders import allowance_of, is_cluster_wide
 from otpy.behaviours._singleton.lost_lease import LostLease
 from otpy.behaviours._state_mistakes import REUSED_ARGUMENT, is_reused_argument
-from otpy.behaviours._sys_protocol import Debug
+from otpy.behaviours._sys_protocol import LEAVE, Debug
 from otpy.behaviours.results import NoReply, Reply, Stop
 from otpy.runtime._current import is_cancelled
-from otpy.runtime._ending.term import has_lost_lease
-from otpy.runtime._mistakes import warn_once
+from otpy.runtime._ending.term import has_lost_lease, has_lost_term
 from otpy.runtime._watch.frames import is_frame_of_loop
 from otpy.runtime._watch.interrupt import callback_of
 from otpy.runtime._watch.stalls import Allowance
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import count_casts, dropped_text, hold, put_back
+from otpy.runtime.mailbox import count_casts, dropped_text, hold, put_back, queued
 from otpy.runtime.process_state import (
+    ANY,
+    SLEEP,
     Call,
     Cast,
     Effects,
@@ -91,10 +95,6 @@ LOGS = {
     "gen_statem_terminate": logger("otpy.gen_statem"),
 }
 NOW = object()
-SKIPPED_TERMINATE = (
-    "{} is shut down without running its terminate. To run it, write "
-    "class {}(..., terminate_on_shutdown=True)"
-)
 
 
 # The error report of a behaviour that does not end gracefully.
@@ -304,9 +304,12 @@ class BehaviourLoop:
         "holds_since",
         "idle_timeout",
         "is_async",
+        "is_terminating",
+        "last_kind",
         "lost_lease",
         "module",
         "name",
+        "orderly_end",
         "parent",
         "paused_timeout",
         "proc",
@@ -338,6 +341,9 @@ class BehaviourLoop:
         self.suspended = False
         self.standby: _standby.Standby | None = None
         self.lost_lease: LostLease | None = None
+        self.orderly_end: OrderlyEnd | None = None
+        self.is_terminating = False
+        self.last_kind: type[Any] = object  # the type of the latest item of the mailbox
         self.debug: Debug | None = None
         self.is_async = module._otpy_is_async
         self.special = False
@@ -412,8 +418,27 @@ class BehaviourLoop:
         return stands_for_another(kind) and getattr(kind, "supervises", False) is True
 
     @property
-    def answers_by_itself(self) -> bool:
-        return self.is_internal or self.idle_timeout is not None
+    def finishes_on_shutdown(self) -> bool:
+        """True if a supervisor's stop lets this server handle its casts and run ``terminate``."""
+        is_running = self.starter is None and self.standby is None and not self.is_internal
+        return is_running and self.module._otpy_terminate_on_shutdown is not False
+
+    @property
+    def has_terminate(self) -> bool:
+        kind: Any = type_of(self.module)
+        is_own = not str(getattr(kind.terminate, "__module__", "")).startswith("otpy.")
+        # A leader and a Pykka actor have callbacks for their end under other names.
+        return is_own or (kind._otpy_ends_in_order and getattr(kind, "_otpy_every", None) is None)
+
+    @property
+    def has_cleanup(self) -> bool:
+        if self.proc.trap_exit and not self.is_internal and self.has_terminate:
+            return True
+        return self.has_work_to_finish() or (self.finishes_on_shutdown and self.needs_reserve)
+
+    @property
+    def is_draining(self) -> bool:
+        return self.orderly_end is not None and not self.is_terminating
 
     def proxied_methods(self, callback: str) -> Mapping[str, Any]:
         return {}
@@ -430,19 +455,52 @@ class BehaviourLoop:
         is_asked = module._otpy_ends_in_order is True or module._otpy_terminate_on_shutdown is True
         return is_asked and sender == self.parent
 
-    def note_skipped_terminate(self) -> None:
-        kind: Any = type_of(self.module)
-        if self.starter is not None or self.standby is not None:
-            return
-        is_inherited = str(getattr(kind.terminate, "__module__", "")).startswith("otpy.")
-        if not is_inherited and kind._otpy_terminate_on_shutdown is None:
-            text = SKIPPED_TERMINATE.format(class_name(kind), kind.__name__)
-            warn_once(
-                self.proc.node, "skipped_terminate", text, LOGS[self.label], level=logging.INFO
+    def has_work_to_finish(self) -> bool:
+        return self.finishes_on_shutdown and (self.has_terminate or self._has_casts())
+
+    def _has_casts(self) -> bool:
+        """Return whether the server is handling a cast of the user's, or has one waiting."""
+        proc = self.proc
+        if (proc.mailbox or proc.held) and any(map(self.is_cast, queued(proc))):
+            return count_casts(proc, has_crashed=False) > 0  # 0 for the next step of a loop
+        return issubclass(self.last_kind, Cast) and proc.waiting != ANY
+
+    def begin_shutdown(self, signal: Leave) -> Effects:
+        proc = self.proc
+        effects = self.prepare_leave(signal)
+        is_trapped = proc.trap_exit or self.ends_in_order(signal.sender)
+        # A server that traps exits decides by itself what a request from a stranger means.
+        if not self.finishes_on_shutdown or (is_trapped and signal.sender != self.parent):
+            return effects
+        is_ordinary = effects is None and not is_trapped
+        if is_ordinary and not self.has_work_to_finish():
+            return None
+        time = proc.node.deadline.time_for_child(signal.sender, signal.seconds)
+        if is_ordinary and not self.has_terminate and (has_lost_term(proc) or not time.drains):
+            return None
+        if self.orderly_end is None:
+            self.orderly_end = OrderlyEnd(
+                proc, signal.reason, time, self.has_terminate, is_trapped, effects is not None
             )
+        self.special = True
+        if not is_ordinary:
+            return effects
+        proc.append(System(From(proc.pid, 0, proc.pid), LEAVE, signal.reason))
+        return []
 
     def prepare_leave(self, signal: Leave) -> Effects:
+        """Return the signals to send if the behaviour has its own way to drain; else None."""
         return None
+
+    def end_of_pauses(self) -> float | None:
+        end, proc = self.orderly_end, self.proc
+        if end is None or self.is_terminating or end.has_own_drain or proc.trap_exit:
+            return None
+        # A tick, or a callback of a leader, may sleep for as long as the supervisor waits. So may a
+        # callback that has seen a call with ``wait=True``, which no successor can get any more.
+        if self.module._otpy_ends_in_order or any(one.tag < 0 for one in proc.taken_calls()):
+            return None
+        return -inf if end.is_over() else end.cutoff
 
     def prepare_exit(self, sender: Pid) -> None:
         """Let the parent's exit signal overtake the queued messages if a lease is lost.
@@ -504,7 +562,8 @@ class BehaviourLoop:
     def mark(self) -> None:
         """Update ``special`` after suspension, standby or debugging began or ended."""
         self.special = self.suspended or self.standby is not None or self.debug is not None
-        if self.lost_lease is not None:  # read last, because another thread may set both
+        # Read these last, because another thread may set them together with ``special``.
+        if self.lost_lease is not None or self.orderly_end is not None:
             self.special = True
         if self.proc.limit is not None:
             self.proc.limit.is_holding = self.suspended or self.standby is not None
@@ -580,6 +639,8 @@ class BehaviourLoop:
 
     def divert(self, item: Any, kind: type[Any]) -> Any:
         """Return ``NOW`` if the item must be handled now although ``special`` is set."""
+        if (end := self.orderly_end) is not None and self._skips(item, kind, end):
+            return None
         if self.debug is not None and kind is not System:
             self.debug.saw(item)
         if kind is System or (kind is Exit and self.of_parent(item)):
@@ -597,6 +658,29 @@ class BehaviourLoop:
         if self.proc.limit is not None:
             self.proc.limit.settle_held()
         return later
+
+    def _skips(self, item: Any, kind: type[Any], end: OrderlyEnd) -> bool:
+        """End a draining server if it is done or its time is over; return True to skip the item."""
+        if kind is System and item.kind == LEAVE:
+            self.proc.release_call()
+            self.stop(end.reason, None)
+        if kind is System or (kind is Exit and self.of_parent(item)):
+            return False
+        if end.has_own_drain and not self.is_cast(item):
+            return False
+        if end.admits_message():
+            return False
+        if kind is not TimedOut:
+            hold(self.proc, item)  # so that a cast counts as dropped, and a call as not handled
+        if not end.has_own_drain:
+            self.stop(end.reason, None)
+        return True
+
+    def between_callbacks(self) -> None:
+        """Let a shutdown end a chain of callbacks, which may have no end of its own."""
+        if (end := self.orderly_end) is not None and end.is_over():
+            self.stop(end.reason, None)
+        self.proc.leave(SLEEP if end is None else ANY)
 
     def completed(self, result: Any) -> Any:
         """Return a callback's result. A server that cannot await a coroutine waits for it here."""
@@ -636,10 +720,14 @@ class BehaviourLoop:
         if self.proc.ending.reason is not None and is_cancelled(error):
             raise ProcessExit(self.proc.ending.reason)  # the supervisor cancelled the callback
         stopped_too = isinstance(error, CallExit) and is_word(error.reason, SHUTDOWN, NOPROC)
-        if self.proc.ending.reason is not None and stopped_too:
+        end = self.orderly_end
+        is_shut_down = self.proc.ending.reason is not None or not (end is None or end.is_trapped)
+        if stopped_too and is_shut_down:
             why = shown_reason(reason_of(error))
             text = f"{called(self.proc)} is shut down, and could not finish its callback: {why}"
             self.proc.node.deadline.report_loss(LOGS[self.label], text, logging.WARNING)
+            if end is not None:
+                self.stop(end.reason, None)
             raise ProcessExit(self.proc.ending.reason)
         self.stop(reason_of(error), item, error=error)
 
@@ -655,6 +743,7 @@ class BehaviourLoop:
         If one of them fails, that is the reason instead.
         """
         last: Any = None
+        self.is_terminating = True
         if (term := self.proc.term) is not None and is_word(reason, NORMAL):
             term.spare_last_tasks(self.proc)
         if type(item) is Exit and is_word(reason, NORMAL) and self.of_parent(item):

@@ -28,7 +28,6 @@ from otpy.runtime.delivery import answer, answer_call
 from otpy.runtime.mailbox import hold
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import (
-    SLEEP,
     Call,
     Cast,
     From,
@@ -157,7 +156,7 @@ class Loop(BehaviourLoop):
     @handles_message
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
-        kind = type_of(item)
+        self.last_kind = kind = type_of(item)
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         if kind is Cast:
@@ -331,7 +330,7 @@ class Loop(BehaviourLoop):
         while pending:
             if proc.turn_is_over():
                 proc.yield_now()
-            proc.leave(SLEEP)
+            self.between_callbacks()
             arg = pending.pop()
             self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
             if self.lost_lease is not None:
@@ -349,7 +348,7 @@ class Loop(BehaviourLoop):
         while pending:
             if proc.turn_is_over():
                 await proc.yield_async()
-            proc.leave(SLEEP)
+            self.between_callbacks()
             arg = pending.pop()
             rest = self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
             if rest is not None:

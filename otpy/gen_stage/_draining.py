@@ -233,7 +233,7 @@ class DrainingLoop(ProducingLoop):
         item = self.draining
         assert item is not None
         ends_in_order = self.parent is not None and self.ends_in_order(self.parent)
-        if item.kind != LEAVE or self.proc.trap_exit or ends_in_order:
+        if item.kind != LEAVE or self.proc.trap_exit or ends_in_order or self.orderly_end:
             self.stop(item.request, None)
         self._warn_of_events_left()
         raise ProcessExit(item.request)

@@ -32,7 +32,6 @@ from otpy.gen_statem._machines.engine import (
 from otpy.gen_statem._machines.types import Event
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import (
-    SLEEP,
     Call,
     Cast,
     From,
@@ -99,10 +98,6 @@ class StatemLoop(BehaviourLoop):
         super().run(module)
         self.instances[type_of(module)] = module
 
-    @property
-    def answers_by_itself(self) -> bool:
-        return bool(self.timers)
-
     # For ``sys`` and reports.
 
     def get_state(self) -> Any:
@@ -156,7 +151,7 @@ class StatemLoop(BehaviourLoop):
 
     @handles_message
     def handle(self, item: Any) -> Any:
-        kind = type_of(item)
+        self.last_kind = kind = type_of(item)
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         engine = self.engine
@@ -204,7 +199,7 @@ class StatemLoop(BehaviourLoop):
                 if self.is_async:
                     return self._perform_after_yield(event)
                 self.proc.yield_now()
-                self.proc.leave(SLEEP)  # the chain of events may have no end
+                self.between_callbacks()
             result = self._call(event)
             if self.is_async and inspect.isawaitable(result):
                 return self._perform_async(result, event)
@@ -230,6 +225,7 @@ class StatemLoop(BehaviourLoop):
             event = next_event
             if self.proc.turn_is_over():
                 await self.proc.yield_async()
+                self.between_callbacks()
             result = self._call(event)
 
     def _returned(self, result: Any) -> list[Effect]:

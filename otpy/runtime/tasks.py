@@ -298,13 +298,6 @@ class TaskProcess(LockedProcess):
             self.jobs += awaited_jobs(self.task)
             self.task.cancel()
 
-    def has_work_on_loop(self) -> bool:
-        """Return whether an asyncio task or timer that its code has created is still there."""
-        return any(
-            creator_in(context) is self and work is not self.task and work is not self._alarm
-            for work, context in work_on_loop(self.loop)
-        )
-
     def on_loop(self, do: Callable[..., Any], *args: Any) -> None:
         """Call ``do(*args)`` on the event loop, from any thread."""
         try:
@@ -369,7 +362,7 @@ class TaskProcess(LockedProcess):
                 self.waiting = mode
                 self._waits, self._future = waits, future
         if leaves:
-            self.leave()
+            self.leave(mode)
             return
         if deadline is not None and deadline < self._due:
             if self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:

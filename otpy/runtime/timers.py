@@ -11,7 +11,6 @@ from otpy.terms.pid import Pid, Ref
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
-    from otpy.runtime.process_state import From, Process
 
 LOG = logger("otpy.scheduler")
 MAX_CANCELLED_TIMERS = 64  # cancelled entries kept before the heap is compacted
@@ -24,7 +23,7 @@ class Timer:
     timer is due again, counted from when it was due. ``setter``: the process whose code has set it.
     """
 
-    __slots__ = ("action", "call", "dest", "message", "period", "ref", "setter", "when")
+    __slots__ = ("action", "dest", "message", "period", "ref", "setter", "when")
 
     def __init__(
         self,
@@ -43,7 +42,6 @@ class Timer:
         self.period = period
         self.action = action
         self.setter = setter
-        self.call: From | None = None  # the call that its setter was handling
 
 
 class Timers:
@@ -68,10 +66,9 @@ class Timers:
     ) -> None:
         """Arm a timer. ``action`` runs on the kernel scheduler's thread, so it must not wait."""
         timer = Timer(when, ref, dest, message, period, action, setter)
-        if setter is not None and (proc := self.node.procs.get(setter)) is not None:
-            timer.call = proc.handling
-            if action is None and dest in (setter, proc.name):
-                proc.note_own_item(message)
+        proc = None if setter is None else self.node.procs.get(setter)
+        if proc is not None and action is None and dest in (setter, proc.name):
+            proc.note_own_item(message)
         if self._add(timer):
             self.node.kernel.wakeup()
         if isinstance(dest, Pid) and dest not in self.node.procs:
@@ -122,13 +119,6 @@ class Timers:
         with self.lock:
             timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
         return any(one and one.setter is not None and one.period is None for one in timers)
-
-    def has_one_for_call(self, server: "Process", until: float) -> bool:
-        """Return whether a server has set a timer in a call that is still open, due by then."""
-        with self.lock:
-            timers = list(self.armed.values())
-        owed = server.deferred or {}
-        return any(one.call and one.when <= until and one.call.ref in owed for one in timers)
 
     def forget(self, pid: Pid) -> None:
         """Drop the timers to a pid, because the process has died."""

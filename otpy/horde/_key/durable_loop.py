@@ -530,10 +530,6 @@ class DurableLoop(KeyLoop):
         """True while anything waits for a save."""
         return bool(self.life.replies) or any(one.waiters for one in self.life.gate.unsaved)
 
-    @property
-    def answers_by_itself(self) -> bool:
-        return self.answers_are_held or super().answers_by_itself
-
     def _run_handler(
         self, handler: Callable[..., Any], request: Any, from_: From, state: Any
     ) -> Any:

@@ -26,7 +26,7 @@ from otpy.behaviours._internal_server import own_server
 from otpy.behaviours._singleton.holders import above
 from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import KeyLoop
-from otpy.runtime._ending.deadline import end_of_work
+from otpy.runtime._ending.deadline import WORK
 from otpy.runtime.node import Node
 
 TASK_SHARE = 0.25  # the fraction of a stop's time for which task functions may keep running
@@ -60,7 +60,7 @@ def graceful_stop(horde: LocalHorde) -> GracefulStop | None:
     end = min(time.began + TASK_SHARE * (time.until - time.began) for time in times)
     share = min(end - began, TASK_TIME if deadline is None or end == inf else inf)
     until = min(time.until for time in times)
-    return GracefulStop(began, share, until, min(map(end_of_work, times)))
+    return GracefulStop(began, share, until, min(time.end_of(WORK) for time in times))
 
 
 def is_in_ending_tree(horde: LocalHorde) -> bool:

@@ -156,6 +156,10 @@ class KeyLoop(ChildLoop):
     def local_child(self) -> LocalKey:
         return self.local
 
+    @property
+    def finishes_on_shutdown(self) -> bool:
+        return False  # the horde times the stop of its keys, and passes their requests on
+
     def ends_in_order(self, sender: Pid) -> bool:
         return sender == self.parent
 

@@ -1,19 +1,29 @@
-"""The deadline of a program's stop, and the list of what the stop has cut short or not saved.
+"""The timing of a graceful stop, and the list of what the stop has cut short or not saved.
 
-The code that hosts a supervision tree sets the deadline when the stop begins. Servers with work to
-save derive their timeouts from the deadline. They must give up early enough to record and report
-their unfinished work, so the last part of the time is kept as a *reserve*. No step may use all of
-the remaining reserve, so that the next child has some time, however many have hung before it.
+Every share of a stop's time is defined in this file. The code that hosts a supervision tree sets
+the deadline when the stop begins. Under ``otpy run``, the 8 seconds are divided like this:
+
+| until | who may use the time |
+|---|---|
+| 4.5 s | saved tasks and calls without a timeout; only 2 s if a later child has cleanup to do |
+| 6.5 s | any other work, such as a job, a request or the casts in a mailbox |
+| 7 s | saving a state |
+| 7.5 s | telling a ledger or other nodes the outcome |
+
+Servers with work to save must give up early enough to record and report their unfinished work, so
+the last part of the time is kept as a *reserve*. No step may use all of the remaining reserve, so
+that the next child has some time, however many have hung before it.
 
 If a process has an earlier limit of its own, that limit is the deadline for it and its children.
+A server's own limit has a reserve too, which is for its ``terminate``.
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Container, Generator, Iterable, Iterator
+from contextlib import contextmanager
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from otpy.runtime._ending.requests import StopTime, note_stop_request
 from otpy.runtime.logger import Logger
 from otpy.runtime.process_state import Process, behaviour_of
 from otpy.terms.pid import Pid
@@ -28,6 +38,12 @@ WORK: Final = 0.25  # finishing a job, a request or events
 SAVING: Final = 0.5  # saving a state
 RECORDING: Final = 0.75  # telling a ledger or other nodes the outcome
 ALL: Final = 1.0
+# Saved tasks and calls without a timeout get the time for work, less what must follow them.
+CLEANUP_TIME = 5.0  # seconds that are kept if a server has yet to drain or run ``terminate``
+KEYS_TIME = 2.0  # seconds that are kept otherwise, for the last casts and saves of keys
+LEAST_TASK_SHARE = 0.25  # the share of a stop's time that tasks get in any case
+TASK_TIME = 2.0  # seconds that saved tasks get if the stop has no deadline
+LEAST_CALL_TIME = 0.5  # seconds that a call without a timeout gets, however late it begins
 KEPT_LOSSES = 10  # texts that the host gets; the log has all
 # How a message names the option that has set a limit, unless a host has set it.
 CHILD_SETTING = "shutdown= in the child spec"
@@ -55,9 +71,57 @@ def _reserve_of(seconds: float) -> float:
     return min(LONGEST_RESERVE, RESERVE_SHARE * seconds)
 
 
-def end_of_work(time: StopTime) -> float:
-    """Return when work must end that has been running since before the reserve of a stop."""
-    return time.until - (1 - WORK) * _reserve_of(time.until - time.began)
+class StopTime(NamedTuple):
+    """The time at which a stop began and the time by which it must end, on the node's clock."""
+
+    began: float
+    until: float
+
+    def end_of(self, step: float) -> float:
+        """Return when a step must end that has been running since before the reserve."""
+        return self.until - (1 - step) * _reserve_of(self.until - self.began)
+
+    def end_of_tasks(self, has_cleanup: bool) -> float:
+        """Return the limit that saved tasks and calls without a timeout share."""
+        least = self.began + LEAST_TASK_SHARE * (self.until - self.began)
+        return max(least, self.end_of(WORK) - (CLEANUP_TIME if has_cleanup else KEYS_TIME))
+
+
+class ChildTime(NamedTuple):
+    """The limits of a child that has been asked to stop, on the node's clock."""
+
+    began: float
+    terminate_by: float  # when the callbacks must end if ``terminate`` follows them
+    end_by: float  # when they must end otherwise
+    until: float  # when the child is killed
+    stop: StopTime | None  # the deadline of the stop that the child is part of
+    drains: bool  # False in a restart after a crash, and in the cleanup after a test
+
+    def end_of_call(self, seen: float, has_terminate: bool, has_cleanup: bool) -> float:
+        """Return when a call without a timeout must end, which was first seen at ``seen``."""
+        own = self.terminate_by if has_terminate else self.end_by
+        limit = min(own, seen + own - self.began)  # it may have waited while siblings stopped
+        if self.stop is not None and seen <= (shared := self.stop.end_of_tasks(has_cleanup)):
+            limit = min(limit, shared)
+        return min(self.end_by, max(limit, seen + LEAST_CALL_TIME))
+
+
+class NotesStop:
+    """A base class for supervisors, which record when they were first asked to stop.
+
+    Unlike the deadline, this record enforces no limit. The processes further down the tree read it
+    to decide how long they can go on working.
+    """
+
+    stop_request: StopTime | None = None
+
+
+def note_stop_request(proc: Process | None, seconds: float | None) -> None:
+    """Note that a process is about to be asked to stop within ``seconds``."""
+    module = behaviour_of(proc).module
+    if proc is not None and issubclass(type(module), NotesStop) and module.stop_request is None:
+        now = proc.node.clock.now()
+        module.stop_request = StopTime(now, inf if seconds is None else now + seconds)
 
 
 class Deadline:
@@ -69,9 +133,10 @@ class Deadline:
         self._earlier: dict[Pid, Limit] = {}
         self._needing_reserve: list[Process] = []
         self.kept_by: set[Pid] = set()  # processes that are stopping, and limit all their waits
-        # Whether a stopping horde waits for its running tasks. The cleanup after a test turns this
-        # off.
+        # Whether a stop waits for saved tasks, casts and calls without a timeout. The cleanup after
+        # a test turns this off.
         self.waits_for_tasks = True
+        self._restarting: set[Pid] = set()  # supervisors that are stopping a sibling after a crash
         self.losses: list[str] = []
         self.killed: set[Pid] = set()  # processes that a loss has named
         self.killed_with_tree: set[Pid] = set()  # one loss stands for all processes of a tree
@@ -138,6 +203,49 @@ class Deadline:
         until, reserve, *_ = self._of(pid)
         left = max(0.0, until - self._node.clock.now())
         return until - (1 - step) * min(reserve, left)
+
+    def time_for_child(self, stopper: Pid, seconds: float | None) -> ChildTime:
+        """Return the limits of a child that ``stopper`` asks now to stop within ``seconds``."""
+        now = self._node.clock.now()
+        until = inf if seconds is None else now + seconds
+        drains = self.waits_for_tasks
+        for proc in self._upwards(stopper):
+            module = behaviour_of(proc).module
+            if issubclass(type(module), NotesStop) and module.stop_request is not None:
+                until = min(until, module.stop_request.until)
+            drains = drains and proc.pid not in self._restarting
+        work_ends = self.end_of(WORK, stopper)
+        if work_ends < inf:
+            until = min(until, work_ends if self.is_reserve_needed() else self._of(stopper).until)
+        own = StopTime(now, max(now, until))
+        terminate_by = min(own.end_of(0.0), work_ends)
+        end_by = min(own.end_of(SAVING), self.end_of(SAVING, stopper))
+        return ChildTime(now, terminate_by, end_by, own.until, self.time_of([stopper]), drains)
+
+    def _upwards(self, pid: Pid) -> Iterator[Process]:
+        """Yield a process, its parent, and so on."""
+        proc = self._node.procs.get(pid)
+        while proc is not None:
+            yield proc
+            parent = behaviour_of(proc).parent
+            proc = None if parent is None or parent == proc.pid else self._node.procs.get(parent)
+
+    @contextmanager
+    def restarting(self, supervisor: Pid) -> Generator[None]:
+        """Mark the stops by a supervisor as part of a restart, which no backlog may delay."""
+        self._restarting.add(supervisor)
+        try:
+            yield
+        finally:
+            self._restarting.discard(supervisor)
+
+    def has_cleanup(self, besides: Container[Process] = ()) -> bool:
+        """Return whether a process that is still running will need time when it is stopped."""
+        return any(
+            behaviour_of(proc).has_cleanup or (proc.os_process and proc.os_process.stop_signal)
+            for proc in list(self._node.procs.values())
+            if proc.alive and proc not in besides
+        )
 
     def is_reserve_needed(self) -> bool:
         """Return whether a process that needs the reserve has yet to stop."""

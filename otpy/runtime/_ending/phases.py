@@ -5,6 +5,7 @@
 | running   | lives, and nobody has asked it to stop                 | asked, lingering, ended    |
 | asked     | is being shut down, and may finish its callback        | any later phase            |
 | answering | the same, even in a ``sleep``: see ``may_leave_in``    | any later phase            |
+| overdue   | has used up its time, and leaves its present wait      | asked, lingering, ended    |
 | spared    | lingers for as long as its supervisor waits            | lingering (a kill), ended  |
 | lingering | lingers for ``orphan_grace`` at most                   | ended                      |
 | ended     | is gone: its names are free, and its links have fired  |                            |
@@ -37,7 +38,7 @@ class Ending(msgspec.Struct, frozen=True):
     record may replace it.
     """
 
-    phase: Literal["running", "asked", "answering", "spared", "lingering", "ended"]
+    phase: Literal["running", "asked", "answering", "overdue", "spared", "lingering", "ended"]
     # The reason with which the process exits after its current callback. This is None if the
     # behaviour's loop ends the process itself.
     reason: Any = None
@@ -46,7 +47,7 @@ class Ending(msgspec.Struct, frozen=True):
     @property
     def is_awaited(self) -> bool:
         """True if a supervisor waits for the process to end, and will kill it if it is late."""
-        return self.phase in ("asked", "answering", "spared")
+        return self.phase in ("asked", "answering", "overdue", "spared")
 
     def exit_reason(self, reason: Any) -> Any:
         """Return the final exit reason. The reason of a pending shutdown replaces "normal"."""

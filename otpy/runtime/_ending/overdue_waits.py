@@ -1,0 +1,118 @@
+"""Ends the waits of stopping children whose time is over, so that no child has to be killed.
+
+| a callback that waits in | is ended |
+|---|---|
+| a call without a timeout | at the limit that it shares with saved tasks, or at its own limit |
+| ``sleep`` or ``receive`` | at its own limit; a sleep that would outlast that limit ends at once |
+
+A call without a timeout may be the wait of an idle worker for its next job, or a payment that is
+under way. otpy cannot tell which, so every such call gets time. All calls of a node are timed
+concurrently, so twenty idle workers delay a stop no longer than one does.
+
+The server runs its ``terminate`` afterwards. The log names the callback, but the exit code of the
+program stays 0.
+"""
+
+from collections.abc import Iterable
+from logging import INFO, WARNING
+from math import inf
+from typing import TYPE_CHECKING
+
+from otpy.runtime._ending.deadline import LEAST_CALL_TIME, ChildTime
+from otpy.runtime._ending.term import has_lost_term
+from otpy.runtime.limits import described
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import (
+    RECEIVE,
+    REPLY,
+    SLEEP,
+    CutShort,
+    Process,
+    behaviour_of,
+)
+from otpy.terms.pid import Pid
+
+if TYPE_CHECKING:
+    from otpy.runtime.node import Node
+
+LOG = logger("otpy.supervisor")
+CALL_IS_CUT = (
+    "%s is stopped in a call without a timeout, which has had no answer for %.1f s of the stop. "
+    "If it waits there for its next job, ask with gen_server.send_request instead, so that it "
+    "stops at once. If the call must finish, give it a timeout, and the child a longer shutdown="
+)
+WAIT_IS_CUT = (
+    "%s is stopped in the middle of a callback, which sleeps or waits for a message beyond the "
+    "time that the stop can give it. If the callback must finish, give the child a longer shutdown="
+)
+
+
+class OverdueWaits:
+    """The waits of a node's stopping children. Only the kernel scheduler's thread uses this."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        # For each call without a timeout, by caller and tag: when this stop first saw the call.
+        self._first_seen: dict[tuple[Pid, int], float] = {}
+
+    def forget(self) -> None:
+        """Forget the calls that an earlier stop has seen."""
+        self._first_seen = {}
+
+    def end(self, children: Iterable[tuple[Process, ChildTime]]) -> float:
+        """End the waits that are overdue; return when the next of the others will be."""
+        now = self._node.clock.now()
+        callers: list[tuple[Process, ChildTime]] = []
+        next_due = inf
+        for proc, time in children:
+            if _is_in_endless_call(proc) and _may_be_cut(proc):
+                callers.append((proc, time))
+            elif (due := _end_of_pause(proc)) > now:
+                next_due = min(next_due, due)
+            else:
+                LOG.log(WARNING if time.drains else INFO, WAIT_IS_CUT, described(proc))
+                proc.submit(CutShort(proc.pid))
+        return min(next_due, self._end_calls(callers, now)) if callers else next_due
+
+    def _end_calls(self, callers: list[tuple[Process, ChildTime]], now: float) -> float:
+        deadline = self._node.deadline
+        procs = list(self._node.procs.values())
+        calls = [(proc.pid, proc.call_tag) for proc in procs if _is_in_endless_call(proc)]
+        self._first_seen = {call: self._first_seen.get(call, now) for call in calls}
+        has_cleanup = deadline.has_cleanup(besides={proc for proc, _ in callers})
+        next_due = inf
+        for proc, time in callers:
+            if (seen := self._first_seen.get((proc.pid, proc.call_tag))) is None:
+                continue  # the answer has just come
+            if deadline.waits_for_tasks and not has_lost_term(proc):
+                due = time.end_of_call(seen, behaviour_of(proc).has_terminate, has_cleanup)
+            else:
+                due = min(seen + LEAST_CALL_TIME, time.end_by)
+            if due > now:
+                next_due = min(next_due, due)
+            else:
+                level = WARNING if deadline.waits_for_tasks else INFO
+                LOG.log(level, CALL_IS_CUT, described(proc), now - seen)
+                proc.submit(CutShort(proc.pid))
+        return next_due
+
+
+def _is_in_endless_call(proc: Process) -> bool:
+    return proc.waiting == REPLY and proc.deadline is None and proc.callee is not None
+
+
+def _may_be_cut(proc: Process) -> bool:
+    if proc.ending.phase == "overdue" or not proc.alive:
+        return False
+    return proc.ending.reason is not None or behaviour_of(proc).is_draining
+
+
+def _end_of_pause(proc: Process) -> float:
+    """Return when the ``sleep`` or ``receive`` of a callback must end; infinity if it need not."""
+    mode, wakes_at = proc.waiting, proc.deadline
+    if mode not in (SLEEP, RECEIVE) or proc.is_for_answer(mode) or proc.ending.phase != "asked":
+        return inf
+    if (cutoff := behaviour_of(proc).end_of_pauses()) is None:
+        return inf
+    is_hopeless = mode == SLEEP and (wakes_at is None or wakes_at >= cutoff)
+    return -inf if is_hopeless else cutoff
