@@ -28,7 +28,6 @@ from otpy.distribution.mesh import Mesh
 from otpy.distribution.strategies import OnFound
 from otpy.distribution.transport import Transport
 from otpy.distribution.zeromq import new_key_pair
-from otpy.runtime._mistakes import warning_named
 from otpy.runtime._role import Role
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -44,8 +43,6 @@ QUESTION_INTERVAL = 0.5  # seconds to wait before each question to the peers abo
 # How many times the peers are asked about an unknown key before it is refused. The refusal must
 # come before the handshake times out.
 QUESTIONS = 3
-# Other schemas are searched for a second ``otpy_nodes`` once per this many writes of the row.
-SCHEMAS_EVERY = 20
 CLOSE_TIME = 3.0  # maximum seconds that a stopping node waits for its row to be deleted
 MAX_NAMED = 3  # maximum number of nodes that one message lists by name
 UNKNOWN_KEY = "its key is not in the table otpy_nodes of this cluster"
@@ -62,15 +59,6 @@ REMEDIES = (
 )
 
 
-def _other_tables_text(schemas: list[str]) -> str:
-    more = f" and in {len(schemas) - 1} more" if len(schemas) > 1 else ""
-    return (
-        f"there is another table otpy_nodes in the schema {schemas[0]!r}{more}. The nodes of each "
-        "table form a cluster of their own, and each cluster runs its own jobs. If you want one "
-        "cluster, give all roles the same search_path, and drop the tables that are no longer used"
-    )
-
-
 class TableListing:
     """The ``Listing`` of one node. ``until`` is the startup deadline for reaching the database."""
 
@@ -85,8 +73,8 @@ class TableListing:
         # For each unknown public key, the callbacks of the handshakes that wait for a decision.
         self._unknown: dict[str, list[Answer]] = {}
         self.is_starting = True
-        self._writes = 0
-        self._other_schemas: list[str] = []  # other schemas that also have a table otpy_nodes
+        # Other schemas with a table otpy_nodes, which a command names if it finds no node.
+        self._other_schemas: list[str] = []
         self._wanted = threading.Event()  # set to make the thread read the table early
         self._ending = threading.Event()
         self.thread = threading.Thread(target=self._keep_row, name="otpy-listing", daemon=True)
@@ -141,7 +129,9 @@ class TableListing:
         # This deletes nothing, because no row has the key yet. It checks the DELETE privilege, so
         # that a role without it fails when the node starts rather than when it stops.
         patiently(partial(self.table.delete, self.key), self._until)
-        if not self.mesh.inspects:
+        if self.mesh.inspects:
+            self._other_schemas = self.table.other_schemas()
+        else:
             self.table.warn_if_exposed()
         patiently(self._renew, self._until)
         meeting = None
@@ -196,9 +186,6 @@ class TableListing:
 
     def _renew(self) -> None:
         self.table.write(replace(self._me, script=not self.mesh.node.own(Role).is_service))
-        if self._writes % SCHEMAS_EVERY == 0:
-            self._check_schemas()
-        self._writes += 1
         rows = self._read()
         if self.mesh.inspects:
             return
@@ -209,21 +196,6 @@ class TableListing:
             )
         if not self.is_starting and any(row.age > KEPT_TIME for row in rows):
             self.table.purge()
-
-    def _check_schemas(self) -> None:
-        """Warn once about each ``otpy_nodes`` table in another schema.
-
-        Such a table is not an error, because it may belong to another program.
-        """
-        new = [one for one in self.table.other_schemas() if one not in self._other_schemas]
-        self._other_schemas += new
-        if new and not self.mesh.inspects:
-            LOG.warning(
-                "%s: %s",
-                self._me.name,
-                _other_tables_text(new),
-                extra=warning_named("second_node_table"),
-            )
 
     def _read(self) -> list[Row]:
         rows = self.table.read()

@@ -13,7 +13,7 @@ from typing import Any, LiteralString, TypeVar
 from msgspec.structs import asdict
 
 from otpy._joining.roster import KEPT_TIME, Row
-from otpy._stores import api_roles, mysql, mysql_driver, postgres, postgres_driver
+from otpy._stores import api_roles, creation, mysql, mysql_driver, postgres, postgres_driver
 from otpy._stores.dialer import Dialer
 from otpy._stores.owner import without_node
 from otpy._system import clocks
@@ -43,11 +43,6 @@ READ: LiteralString = """SELECT name, host, port, hidden, public_key, script, pr
 ABS({age}) FROM otpy_nodes WHERE cluster = %(cluster)s"""
 DELETE: LiteralString = "DELETE FROM otpy_nodes WHERE public_key = %(key)s"
 PURGE: LiteralString = "DELETE FROM otpy_nodes WHERE ABS({age}) > %(seconds)s"
-# Every role may read these catalogs, even without any right on the schemas that they list.
-OTHER_SCHEMAS: LiteralString = """SELECT nspname FROM pg_class
-JOIN pg_namespace ON pg_namespace.oid = relnamespace
-WHERE relname = 'otpy_nodes' AND relkind IN ('r', 'p') AND relpersistence <> 't'
-AND pg_class.oid IS DISTINCT FROM to_regclass('otpy_nodes') ORDER BY nspname"""
 GRANT = "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_nodes TO your_role;"
 
 
@@ -144,27 +139,26 @@ class NodeTable(ABC):
                     raise StoreRefused(f"{error}. Its owner can run: {GRANT}") from None
                 if not self._lacks_table(error):
                     raise
-            return self._create_for(sql, values) if self.creates else []
-
-    def _create_for(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
-        """Create the missing table, and retry the statement."""
-        failure = None
-        try:
-            self._run(self.SCHEMA, {})
-        except StoreError as error:
-            failure = error  # another node may have created the table first
-        try:
+            if not self.creates:
+                return []
+            advice = (
+                f"The table otpy_nodes cannot be created. After the following SQL, run {GRANT} "
+                f"Its owner can run:\n{self.SCHEMA};"
+            )
+            creation.ensure_table(self._exists, self._create, advice)
             return self._run(sql, values)
+
+    def _exists(self) -> bool:
+        try:
+            self._run("SELECT 1 FROM otpy_nodes WHERE FALSE", {})
         except StoreError as error:
-            if failure is None or not self._lacks_table(error):
+            if not self._lacks_table(error):
                 raise
-        if not isinstance(failure, StoreRefused):
-            raise failure
-        why = str(failure).partition("\n")[0]
-        raise StoreRefused(
-            f"the table otpy_nodes cannot be created in it ({why}). After the following SQL, run "
-            f"{GRANT} Its owner can run:\n{self.SCHEMA};"
-        )
+            return False
+        return True
+
+    @abstractmethod
+    def _create(self) -> None: ...
 
     @abstractmethod
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]: ...
@@ -179,10 +173,10 @@ class NodeTable(ABC):
 class PostgresTable(NodeTable):
     """The table in PostgreSQL."""
 
-    SCHEMA = api_roles.owners_script(
-        CREATE.format(time="TIMESTAMPTZ") + ";\nCOMMENT ON TABLE otpy_nodes IS 'otpy nodes 1'",
-        "otpy_nodes",
+    STATEMENTS = (
+        CREATE.format(time="TIMESTAMPTZ") + ";\nCOMMENT ON TABLE otpy_nodes IS 'otpy nodes 1'"
     )
+    SCHEMA = api_roles.owners_script(STATEMENTS, "otpy_nodes")
     NOW = "now()"
     AGE = "EXTRACT(epoch FROM now() - seen_at)"
     OR_UPDATE = "ON CONFLICT (public_key) DO UPDATE SET"
@@ -199,10 +193,13 @@ class PostgresTable(NodeTable):
 
     def other_schemas(self) -> list[str]:
         try:
-            return [schema for (schema,) in self._ask(OTHER_SCHEMAS)]
+            return creation.other_schemas(self._ask, "otpy_nodes")
         except StoreError as error:  # a server that hides its catalog can still be used
             LOG.debug("the other schemas cannot be searched for otpy_nodes: %s", error)
             return []
+
+    def _create(self) -> None:
+        creation.create_in_postgres(lambda sql: self._run(sql, {}), self.STATEMENTS, "otpy_nodes")
 
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
         results = self.database.ask(self.BEGIN + sql, values, TIMEOUT)
@@ -229,6 +226,9 @@ class MySQLTable(NodeTable):
     def __init__(self, url: object, cluster: str, creates: bool) -> None:
         self.primary = mysql_driver.primary_of(url)
         super().__init__(self.primary.dialer, cluster, creates)
+
+    def _create(self) -> None:
+        self._run(self.SCHEMA, {})
 
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
         return self.primary.ask(sql, values, clocks.monotonic() + TIMEOUT)[-1].rows

@@ -11,6 +11,7 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from otpy._stores.creation import ensure_table
 from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW
 from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._system import clocks
@@ -142,11 +143,11 @@ class MySQLDatabase(Database):
 
     def open(self) -> None:
         schema, added = self._tables(SCHEMA), self._tables(MIGRATIONS)
+        script = "".join(f"{statement};\n" for statement in schema + added) + GRANTS
+        advice = f"Its owner must run:\n{script}"
+        if ensure_table(self._sees_tables, lambda: [*map(self._ask, schema)], advice):
+            LOG.info("cron has created its tables in MySQL")
         try:
-            if not self._sees_tables():
-                for statement in schema:
-                    self._ask(statement)
-                LOG.info("cron has created its tables in MySQL")
             with self.turn() as made:
                 for table in TABLES:
                     _use_every_right(made, table)
@@ -155,8 +156,7 @@ class MySQLDatabase(Database):
         except StoreRefused as error:
             if code_of(error) not in NO_RIGHT:
                 raise
-            script = "".join(f"{statement};\n" for statement in schema + added) + GRANTS
-            raise StoreRefused(f"{error}. Its owner must run:\n{script}") from None
+            raise StoreRefused(f"{error}. {advice}") from None
         if not all(map(self._migrate, ADDED_TABLES, added)) and not self._is_checked:
             LOG.warning(NOT_MIGRATED, extra=warning_named("missing_cron_table"))
         if not self._is_checked:

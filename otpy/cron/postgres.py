@@ -13,10 +13,12 @@ import re
 import threading
 from collections.abc import Generator
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
-from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
+from otpy._stores.api_roles import API_ROLES, owners_script, warn_if_exposed
+from otpy._stores.creation import create_in_postgres, ensure_table
 from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY
 from otpy._stores.postgres_driver import database_of
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.cron")
 LOCK_NUMBER = 0x6F747079  # "otpy": the number of the advisory lock
+TAKE_LOCK = f"SELECT pg_advisory_xact_lock({LOCK_NUMBER})"
 LONGEST_NAME = 63  # bytes of an identifier
 TABLE = re.compile(rf"(?<!\.)\b({'|'.join(TABLES + ADDED_TABLES)})\b(?!\.)")
 
@@ -57,7 +60,6 @@ HEARTBEAT_INTERVAL = 1.0  # seconds between two signs of life in a job's transac
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 # SQLSTATEs.
-NO_SCHEMA = "3F000"
 RAISED_BY_TRIGGER = "P0001"
 LOCK_NOT_AVAILABLE = "55P03"
 PROTOCOL_VIOLATION = "08P01"  # the code of every error that PgBouncer raises itself
@@ -93,12 +95,6 @@ AND wait_event_type = 'Client' AND state_change < now() - %(seconds)s * interval
 SCHEMA_OF = """(SELECT nspname::text FROM pg_class
 JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE pg_class.oid = to_regclass(?))"""
 HAS_API_ROLE = f"EXISTS ({API_ROLES} AND pg_has_role(oid, 'USAGE'))"
-# The schemas with a ledger that the search path does not lead to, and whether a role owns each.
-OTHER_LEDGERS = """
-SELECT nspname::text, nspname IN (SELECT rolname FROM pg_roles)
-FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-WHERE relname = ? AND pg_class.oid IS DISTINCT FROM to_regclass(?) ORDER BY 1
-"""
 
 
 class PostgresTransaction(EncodedTransaction):
@@ -199,9 +195,7 @@ class PostgresDatabase(Database):
         if not self._is_checked:
             self._check_pooler()
         if not self.exists():
-            with self.transaction() as made:
-                if not all(self._has(made, *TABLES)):
-                    self._create(made)
+            self._create()
         with self.reading() as made:
             wanted = [(self.qualified(table), right) for table in TABLES for right in RIGHTS]
             rights = ", ".join(["has_table_privilege(?, ?)"] * len(wanted))
@@ -211,11 +205,8 @@ class PostgresDatabase(Database):
                 raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant}")
             check_format(stored_format(made))
             missing = [table for table in ADDED_TABLES if not self.may_use(made, table)]
-            others = [] if self._is_checked else self._others(made)
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
-        if others:
-            LOG.warning("%s", _beside(others), extra=warning_named("second_cron_ledger"))
         if not has_index:
             self._add_index()
         if not all(map(self._migrate, missing)) and not self._is_checked:
@@ -270,39 +261,25 @@ class PostgresDatabase(Database):
         found = ", ".join(["to_regclass(?) IS NOT NULL"] * len(names))
         return made.rows(f"SELECT {found}", *map(self.qualified, names))[0]
 
-    def _others(self, made: PostgresTransaction) -> list[Row]:
-        return [] if self.schema is not None else made.rows(OTHER_LEDGERS, TABLES[-1], TABLES[-1])
+    def _create(self) -> None:
+        with self.reading() as made:
+            has_schema = made.rows("SELECT 1 FROM pg_namespace WHERE nspname = ?", self.schema)
+        needs_schema = self.schema is not None and not has_schema
+        first = [f"CREATE SCHEMA IF NOT EXISTS {self._quoted_schema}"] if needs_schema else []
+        statements = ";\n".join([*first, *SCHEMA, STATE_FORMAT])
+        create = partial(create_in_postgres, self._ask_in_turn, statements, *TABLES)
+        grant = GRANT_ON.format(", ".join(TABLES + ADDED_TABLES), "...")
+        rest = ";\n".join([FIRST_SCRIPT, STATE_FORMAT, *SCRIPTS.values(), grant])
+        script = ";\n".join([*first, self.qualified(rest)])
+        if ensure_table(self.exists, create, f"Its owner must run:\n{script};"):
+            LOG.info("cron has created its tables in PostgreSQL")
 
-    def _create(self, made: PostgresTransaction) -> None:
-        """Create the tables, unless another role has done so in a schema of its own."""
-        ((is_own, is_chosen, is_missing),) = made.rows(
-            "SELECT current_schema() = current_user, "
-            "(SELECT source = 'client' FROM pg_settings WHERE name = 'search_path'), "
-            "NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = ?)",
-            self.schema,
-        )
-        others = self._others(made)
-        by_accident = not is_chosen and (is_own or any(is_of_role for _, is_of_role in others))
-        if others and by_accident and not any(self._has(made, *TABLES)):
-            raise StoreRefused(_beside(others))
-        needs_schema = self.schema is not None and is_missing
-        first = [f"CREATE SCHEMA {self._quoted_schema}"] if needs_schema else []
-        try:
-            for statement in (*first, *SCHEMA):
-                made.write(statement)
-            # The revocation needs PL/pgSQL, which a server may forbid. So it runs only if the roles
-            # of Supabase's API exist.
-            if made.rows(API_ROLES):
-                made.write(revoking(*TABLES))
-            made.change(STATE_FORMAT)
-        except Exception as error:
-            if getattr(error, "sqlstate", None) not in (NO_RIGHT, NO_SCHEMA):
-                raise
-            grant = GRANT_ON.format(", ".join(TABLES + ADDED_TABLES), "...")
-            statements = [*first, FIRST_SCRIPT, STATE_FORMAT, *SCRIPTS.values(), grant]
-            script = self.qualified(";\n".join(statements))
-            raise StoreRefused(f"{error}. Its owner must run:\n{script};") from None
-        LOG.info("cron has created its tables in PostgreSQL")
+    def _ask_in_turn(self, sql: str) -> list[Row]:
+        """Run statements in the ledger's schema and with its lock, and return the last rows."""
+        first = [_set_limit("statement_timeout", STATEMENT_TIMEOUT), TAKE_LOCK]
+        if self.schema is not None:
+            first.append(f"SET LOCAL search_path = {self._quoted_schema}")
+        return self._ask_with_time("; ".join([*first, sql]).replace("%", "%%"))[-1]
 
     def _add_index(self) -> None:
         """Add the index that ledgers of otpy 0.2 lack, if the role may."""
@@ -357,7 +334,7 @@ class PostgresDatabase(Database):
         with self.reading() as made:
             # A slot that a crash of the server could set back to "waiting" would run twice.
             made.write("SET LOCAL synchronous_commit = on")
-            made.write(f"SELECT pg_advisory_xact_lock({LOCK_NUMBER})")
+            made.write(TAKE_LOCK)
             yield made
 
     @contextmanager
@@ -542,13 +519,3 @@ def _set_limit(name: str, seconds: float) -> str:
 
 def _state(error: BaseException | None) -> str | None:
     return getattr(error, "sqlstate", None)
-
-
-def _beside(others: list[Row]) -> str:
-    schema = others[0][0]
-    return (
-        f"the schema {schema!r} of this database has a ledger of cron that this role's search_path "
-        "does not lead to. With a ledger for each role, each would run every slot. To share that "
-        f'one, give Cron the option {{"schema": "{schema}"}}; for a separate application, name '
-        "its own schema"
-    )

@@ -22,9 +22,11 @@ import hashlib
 import re
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
+from otpy._stores.creation import ensure_table
 from otpy._stores.databases import refuse_sqlite
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW
 from otpy._stores.mysql_driver import code_of, primary_of
@@ -64,6 +66,7 @@ SCHEMA: Final = """CREATE TABLE IF NOT EXISTS otpy_elections (
     `until` BIGINT NOT NULL
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC COMMENT = 'otpy elections 1'"""
 RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ..."
+ADVICE = f"Its owner must run:\n{SCHEMA};\n{RIGHTS};"
 INSPECT: Final = """SELECT table_comment FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = 'otpy_elections'"""
 HOLDER: Final = f"""SELECT candidate, token, `until` - {NOW}, `until` FROM otpy_elections
@@ -153,7 +156,7 @@ class MySQLStore(Store[int]):
         except StoreError as error:
             self._is_checked = self._is_checked and code_of(error) != NO_TABLE
             if code_of(error) in NO_RIGHT:
-                raise StoreRefused(f"{error}. Its owner must run:\n{SCHEMA};\n{RIGHTS};") from None
+                raise StoreRefused(f"{error}. {ADVICE}") from None
             raise
         holder, token, left = found.rows[0][:3] if found.rows else (b"", 0, 0)
         self.seen = max(self.seen, token)
@@ -228,13 +231,7 @@ class MySQLStore(Store[int]):
 
     def _check(self, until: float) -> None:
         """Create the table if it is missing, check its format, and warn of risky settings."""
-        (found,) = self.ask(INSPECT, until)
-        if not found.rows:
-            self.ask(SCHEMA, until)
-        elif (stated := re.match(FORMAT_COMMENT, found.rows[0][0])) and int(stated[1]) > FORMAT:
-            raise StoreRefused(
-                f"a later version of otpy has made the table otpy_elections (format {stated[1]})"
-            )
+        ensure_table(partial(self._exists, until), partial(self.ask, SCHEMA, until), ADVICE)
         for risk in self.primary.risks(until):
             where = self.primary.dialer.where
             LOG.warning(
@@ -245,6 +242,15 @@ class MySQLStore(Store[int]):
                 extra=warning_named("unsafe_election_database"),
             )
         self._is_checked = True
+
+    def _exists(self, until: float) -> bool:
+        (found,) = self.ask(INSPECT, until)
+        stated = re.match(FORMAT_COMMENT, found.rows[0][0]) if found.rows else None
+        if stated and int(stated[1]) > FORMAT:
+            raise StoreRefused(
+                f"a later version of otpy has made the table otpy_elections (format {stated[1]})"
+            )
+        return bool(found.rows)
 
 
 class MySQLWatch(Watch):

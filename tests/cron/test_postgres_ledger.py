@@ -276,22 +276,13 @@ def test_tables_that_were_dropped_are_made_again(place, start, caplog):  # noqa:
 def test_two_roles_with_a_schema_each_do_not_get_a_ledger_each(place, opened):
     blue, green = (place.role("CREATE SCHEMA AUTHORIZATION {0}") for _ in range(2))
     claim_in(opened(place.url(user=blue), "blue"))
-    with pytest.raises(StoreRefused, match=f'{{"schema": "{blue}"}}'):
+    with pytest.raises(StoreRefused, match=f"the schema '{blue}' already has the table"):
         opened(place.url(user=green))
     with pytest.raises(StoreRefused, match=f'GRANT USAGE ON SCHEMA "{blue}"'):
         opened(place.url(user=green), schema=blue)
     place.sql(f"GRANT {blue} TO {green}")
     assert len(opened(place.url(user=green), schema=blue).rows()) == 1
     assert opened(place.url(user=green), schema=green).rows() == []
-
-
-def test_two_ledgers_that_exist_already_are_warned_of(place, opened, caplog):
-    blue = place.role("CREATE SCHEMA AUTHORIZATION {0}")
-    opened(place.url())
-    opened(place.url(user=blue), schema=blue)
-    assert "does not lead to" not in caplog.text
-    opened(place.url(user=blue))
-    assert '{"schema": "public"}' in caplog.text
 
 
 def test_a_schema_of_any_name_is_created_and_used_by_jobs_too(place, start):  # noqa: F811

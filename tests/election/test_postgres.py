@@ -242,7 +242,7 @@ def test_of_two_roles_with_a_schema_each_only_one_makes_a_table(roles):
 
     answers = together([lambda url=url: attempt(url) for url in roles.values()])
     (refusal,) = (answer for answer in answers if not isinstance(answer, Acquired))
-    assert "the same schema=" in refusal
+    assert "already has the table otpy_elections" in refusal
 
 
 @pytest.mark.linux
@@ -251,7 +251,7 @@ def test_otpy_lead_advises_the_search_path_in_place_of_an_argument(roles, tmp_pa
         hosts = Hosts(tmp_path, stack)
         other, hosts.url = roles.values()
         Postgres("job", other).store("other", now).acquire(None, 10.0)
-        copy = hosts.lead("a", "job", "--", "true").prints("the same search_path")
+        copy = hosts.lead("a", "job", "--", "true").prints("SET search_path")
     assert "schema=" not in copy.text
 
 
@@ -277,13 +277,6 @@ def test_the_schema_is_part_of_the_value():
     assert given == copy.copy(given) == replace(Postgres("job", "host=db"), schema="shop")
     assert given not in (Postgres("job", "host=db"), replace(given, schema="bank"))
     assert replace(given, ttl=9.0).schema == "shop"
-
-
-def test_a_url_that_chooses_its_schema_gets_a_table_there_with_a_warning(roles, caplog):
-    for role, url in roles.items():
-        (store,) = stores(Postgres("job", f"{url}options=-csearch_path%3D{role}"), role)
-        assert isinstance(store.acquire(None, 5.0), Acquired)
-    assert "each table has a leader of its own" in caplog.text
 
 
 @pytest.mark.parametrize("comment", ["'otpy elections 1'", "NULL", "'elections of the shop'"])

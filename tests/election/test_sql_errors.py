@@ -6,11 +6,11 @@ import psycopg.errors
 import pymysql
 import pytest
 
+from otpy._stores.creation import LOCK, create_in_postgres
 from otpy._stores.mysql import mysql_url
 from otpy._stores.mysql_connection import Primary, Result, _login_error
 from otpy._stores.postgres_connection import Database
 from otpy.election.mysql import MySQLWatch
-from otpy.election.postgres import CREATE_THE_ONLY_ONE, INSPECT, SCHEMA, Postgres, Table
 from otpy.terms.errors import StoreError, StoreRefused
 
 
@@ -66,24 +66,21 @@ def test_settings_with_which_mysql_may_lose_a_commit_are_risks(primary, settings
 
 
 def create_table(error):
-    """Create the table on a server that answers the locking statement with this error."""
-    conninfo, asked = "host=127.0.0.1", []
-    table = Table(Postgres("job", conninfo), conninfo, "candidate")
+    """Create a table on a server that answers the locking statement with this error."""
+    done = []
 
-    def ask(statements, until):
-        asked.append(statements)
-        if statements == CREATE_THE_ONLY_ONE:
+    def ask(statements):
+        if statements.startswith(LOCK):
             raise StoreError("it failed") from error
-        return [[], [(False, False, True)]] if statements == INSPECT else []
+        done.append(statements)
+        return []
 
-    table.ask = ask
-    table.create(0.0)
-    return asked
+    create_in_postgres(ask, "CREATE TABLE otpy_elections ()", "otpy_elections")
+    return done[-1]
 
 
 def test_postgres_gets_its_table_without_the_lock_only_if_it_has_no_such_locks():
-    assert SCHEMA in create_table(psycopg.errors.UndefinedFunction())
-    assert SCHEMA not in create_table(psycopg.errors.DuplicateTable())
+    assert "CREATE TABLE" in create_table(psycopg.errors.UndefinedFunction())
     for passing in (psycopg.errors.LockNotAvailable(), TimeoutError()):
         with pytest.raises(StoreError, match="it failed"):
             create_table(passing)

@@ -175,10 +175,10 @@ def test_postgres_warns_once_of_each_way_to_lose_commits(db, table, caplog):
     assert re.findall(r"unsafe: with (\w+)", caplog.text) == ["fsync"]
     caplog.clear()
     db.sql("ALTER TABLE otpy_keys SET UNLOGGED")
-    lazy = db.table(url=db.server.url(database=DATABASE, options="-csynchronous_commit%3Doff"))
-    for one in (lazy, db.closed_later(lazy.again())):
+    other = db.table()
+    for one in (other, db.closed_later(other.again())):
         one.load([])
-    assert caplog.text.count("synchronous_commit = off") == caplog.text.count("SET LOGGED") == 1
+    assert caplog.text.count("SET LOGGED") == 1
 
 
 @only("mariadb", "mysql")

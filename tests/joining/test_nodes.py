@@ -260,12 +260,10 @@ def role_with_schema(db, word):
     return db.url_at(db.server.port, f"{word}{db.name}")
 
 
-def test_both_sides_warn_once_of_a_table_in_a_schema_that_they_may_not_use(db, hasty, caplog):
-    web, worker = [db.service(cluster=role_with_schema(db, word)) for word in ("web", "worker")]
-    eventually(lambda: worker.router.listing._writes > listing.SCHEMAS_EVERY, WAIT)
-    for one, other in ((web, "worker"), (worker, "web")):
-        text = f"{one.name}: there is another table otpy_nodes in the schema '{other}{db.name}'."
-        eventually(lambda text=text: caplog.text.count(text) == 1, WAIT)
+def test_a_node_does_not_start_a_second_cluster_in_the_schema_of_its_role(db):
+    db.service(cluster=role_with_schema(db, "web"))
+    with pytest.raises(NodeError, match=f"the schema 'web{db.name}' already has the table"):
+        db.service(cluster=role_with_schema(db, "worker"))
 
 
 def test_a_command_that_finds_no_node_names_the_other_schema(db):

@@ -63,8 +63,8 @@ class Sqlite(SqliteFile, Dialect):
                 self.ask(f"CREATE INDEX IF NOT EXISTS {self.TAG_INDEX} ON otpy_keys (id, tag)")
             self.by_tag = f"INDEXED BY {self.TAG_INDEX}"
 
-    def commented(self, comment: str) -> str:
-        return self.schema.replace("(", f"( /* {comment} */", 1)
+    def create(self, comment: str) -> None:
+        self.ask(self.schema.replace("(", f"( /* {comment} */", 1))
 
     @contextmanager
     def _transaction(
