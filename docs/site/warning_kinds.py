@@ -234,18 +234,6 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="Convert an id that comes from a URL or from JSON before you use it as a key.",
     ),
-    "merged_saves": Kind(
-        loggers=("otpy.gen_server",),
-        quote="has too many unsaved changes, so save_state will not see each of them",
-        cause=(
-            "A durable server changes its state faster than it can save it, so `save_state` gets "
-            "several changes at once."
-        ),
-        remedy=(
-            "Send its requests with `horde.call` or `horde.cast`, which are held back until the "
-            "saves have caught up."
-        ),
-    ),
     "never_idle_server": Kind(
         loggers=("otpy.gen_server",),
         quote="Timers keep a server of the class",

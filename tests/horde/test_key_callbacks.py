@@ -94,13 +94,30 @@ def test_a_call_that_times_out_in_a_short_queue_is_still_handled(shop):
     assert s.call(A, "items") == [1, 2]
 
 
-def test_changes_that_can_neither_wait_nor_be_kept_get_a_warning(shop, caplog):
-    s = shop(Journal, hosts="a")
+def casts_in_an_outage(s):
     pid = s.call(A, "pid")
     Store.is_away = True
     s.sim.call(A, lambda: [gen_server.cast(pid, item) for item in range(450)])
     s.sim.let_pass(1)
-    assert caplog.text.count("will not see each") == 1
+    return pid
+
+
+def test_casts_to_the_pid_wait_in_an_outage_so_that_each_change_is_saved(shop):
+    s = shop(Journal, hosts="a")
+    casts_in_an_outage(s)
+    Store.is_away = False
+    s.sim.let_pass(30)
+    assert SAVED == [*range(450)]
+
+
+def test_casts_that_wait_for_room_survive_a_move(shop):
+    s = shop(Journal, hosts="ab")
+    home = casts_in_an_outage(s).node
+    s.stop_node(home)
+    s.sim.let_pass(4)
+    Store.is_away = False
+    s.sim.let_pass(30)
+    assert s.call(B if home == A else A, "items") == [*range(450)]
 
 
 # Errors other than StoreRefused.

@@ -1,4 +1,4 @@
-"""A stored key shares no mutable object with a caller on its own node."""
+"""A key shares no mutable object of its state with a caller on its own node."""
 
 import enum
 import threading
@@ -182,9 +182,32 @@ def test_each_kind_of_call_is_copied(s, send):
     assert s.call(A, Box.get()) == [1]
 
 
-@pytest.mark.parametrize("save_interval", [None, 5])
-def test_each_kind_of_reply_is_copied(shop, save_interval):
-    s = shop(Box, store=URL, hosts="a", save_interval=save_interval)
+class AsyncBox(Box, green=False):
+    async def init(self, key):
+        return Ok([])
+
+    @gen_server.request
+    async def get(self, values):
+        return values[0]
+
+
+class SelfSavedBox(Box):
+    def load_state(self, key):
+        return None
+
+    def save_state(self, key, values, version):
+        return True
+
+
+@pytest.mark.parametrize(
+    ("cls", "store", "save_interval"),
+    [
+        *((Box, URL, None), (Box, URL, 5), (Box, None, None), (AsyncBox, None, None)),
+        *((SelfSavedBox, None, None), (SelfSavedBox, None, 5)),
+    ],
+)
+def test_each_kind_of_reply_is_copied(shop, cls, store, save_interval):
+    s = shop(cls, store=store, hosts="a", save_interval=save_interval)
     s.call(A, Box.put([1]))
     s.call(A, Box.get()).clear()
     s.call(A, "with gen_server.reply").clear()
@@ -193,11 +216,6 @@ def test_each_kind_of_reply_is_copied(shop, save_interval):
     caught.value.args[0].clear()
     assert "KeyError: 'cause'" in "".join(traceback.format_exception(caught.value))
     assert s.call(A, Box.get()) == [1]
-
-
-def test_a_key_without_a_store_still_shares_objects(shop):
-    value = [1]
-    assert shop(Box, hosts="a").call(A, Box.echo(value)) is value
 
 
 class Price(msgspec.Struct):

@@ -198,9 +198,8 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
 
     **During an outage**
 
-    A server keeps up to 200 unsaved changes, or fewer if they are large, and further requests wait.
-    Ticks and messages that are sent to the pid cannot wait, so beyond twice that number their
-    changes share a save.
+    A server keeps up to 200 unsaved changes, or fewer if they are large. Further requests, ticks
+    and messages wait.
 
     If the state is not a sendable value, the server keeps only one unsaved change, which cannot
     move to another node. The changes of ticks and messages then always share a save.

@@ -119,7 +119,7 @@ def call(
       leave a row.
     - An id takes about 700 bytes in the database, so 100 such calls a second keep about 6 GB there.
 
-    **Copies.** The request and the reply of a durable server are copied even within one node,
+    **Copies.** The reply is copied even within one node, and so is the request to a durable server,
     unless they are immutable or cannot be sent. Plain messages and casts to its pid are not copied.
     Neither is a constant that is the whole reply, or whose class has ``eq=False``. An object counts
     as a constant if it is an attribute of its class, of that class's module or of the server's

@@ -1,20 +1,22 @@
-"""Copies the requests and replies that a stored key exchanges with callers on its own node.
+"""Copies a key's replies to callers on its own node, and the requests to a key in the table.
 
 Callers on other nodes never share an object with the state. Without the copies, the node on which a
-key happens to run would decide whether a caller's later edit is saved.
+key happens to run would decide whether a caller's later edit changes the state.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from otpy.behaviours._methods import MethodCall
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied, is_named_instance
-from otpy.horde._key.loop import KeyLoop
 from otpy.horde._routing.repeats import ONCE_ONLY
 from otpy.runtime.process_state import Call, From
 from otpy.terms.values import type_of
+
+if TYPE_CHECKING:
+    from otpy.horde._key.loop import KeyLoop
 
 
 def copy_of_request(cls: type, request: Any) -> Any:
@@ -36,7 +38,7 @@ def copy_of_request(cls: type, request: Any) -> Any:
     return replace(request, arguments=arguments)
 
 
-def copy_plain_call(loop: KeyLoop, call: Call) -> None:
+def copy_plain_call(loop: "KeyLoop", call: Call) -> None:
     """Copy the request of a local call that was sent directly to the key's pid.
 
     Calls from processes that the key itself has started are not copied.
@@ -46,7 +48,7 @@ def copy_plain_call(loop: KeyLoop, call: Call) -> None:
         call.request = copy_of_request(loop.child[0], call.request)
 
 
-def copy_of_reply(loop: KeyLoop, from_: From, value: Any) -> Any:
+def copy_of_reply(loop: "KeyLoop", from_: From, value: Any) -> Any:
     """Copy a reply for a local caller. A reply to another node is copied by being sent."""
     module = loop.child[0].__module__
     is_constant = value is not loop.state and is_named_instance(value, module)

@@ -75,7 +75,8 @@ from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Call, Cast, From, Process, System, is_task
 from otpy.runtime.reports import reason_of
-from otpy.terms.awaitables import is_awaitable, is_coroutine_function
+from otpy.runtime.scheduler import TimedOut
+from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import ONE_CLUSTER, CallExit, StoreError, StoreRefused
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
@@ -195,8 +196,6 @@ class DurableLoop(KeyLoop):
     def run(self, module: CallbackModule) -> None:
         KeyLoop.run(self, module)
         self.store.use(module)
-        if self.saving.records_each_message:
-            self.handle_call = partial(self._run_handler, self.handle_call)
 
     def attach(self, proc: Process) -> None:
         KeyLoop.attach(self, proc)
@@ -347,6 +346,8 @@ class DurableLoop(KeyLoop):
             return self.transact(Step(self._caller_waits))
         if life.rejection and is_call and still_waits(self.proc, item.from_):
             self._caller_waits()
+        if not life.takes_messages() and kind is not TimedOut and self._reaches_callback(item):
+            return self._set_aside(item)
         if life.must_check_row and (is_call or kind is Posted) and not self.suspended:
             # The next process gets the request if the row check ends this process.
             self._set_aside(item)
@@ -374,6 +375,7 @@ class DurableLoop(KeyLoop):
         """Put the messages of ``_set_aside`` back into the mailbox, unless they must still wait."""
         is_holding = self.suspended or self.lost_lease is not None
         if not is_holding and self.life.takes_requests(self.now()):
+            self.life.is_full = False
             put_back(self.proc)
 
     # Step 1: check the row.
@@ -496,9 +498,7 @@ class DurableLoop(KeyLoop):
 
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
         self.note_method(request)
-        if self.saving.records_each_message:
-            return self._run_handler(partial(call_method, self), request, from_, state)
-        return call_method(self, request, from_, state)
+        return self._finish_handler(from_, call_method(self, request, from_, state))
 
     def cast_method(self, request: MethodCall, state: Any, /) -> Any:
         self.note_method(request)
@@ -530,37 +530,25 @@ class DurableLoop(KeyLoop):
         """True while anything waits for a save."""
         return bool(self.life.replies) or any(one.waiters for one in self.life.gate.unsaved)
 
-    def _run_handler(
-        self, handler: Callable[..., Any], request: Any, from_: From, state: Any
-    ) -> Any:
-        """Run the handler of a call, and hold its reply back until the state is saved."""
-        result = self.completed(handler(request, from_, state))
-        if self.is_async and is_awaitable(result):
-            return self._take_awaited_reply(from_, result)
-        try:
-            return self._take_reply(from_, result)
-        finally:
-            del result  # it may hold an error, whose traceback leads to this frame
-
-    async def _take_awaited_reply(self, from_: From, result: Any) -> Any:
-        return self._take_reply(from_, await result)
-
     def _take_reply(self, from_: From, result: Any) -> Any:
+        """Hold the reply of a call's handler back until the state is saved."""
+        if not self.saving.records_each_message:
+            return KeyLoop._take_reply(self, from_, result)
         if issubclass(type_of(result), Reply):
             self._hold_reply(from_, result.reply)
             return NoReply(result.state, result.timeout, result.continue_)
         if self.receipts is not None:
             self.receipts.answers_later(from_)
         if type_of(result) is Stop and result.reply is not UNSET:
-            return replace(result, reply=self._with_receipt(HeldReply(from_, result.reply)).value())
+            reply = self._with_receipt(self._new_reply(from_, result.reply))
+            return replace(result, reply=reply.value())
         if self.has_table and self.life.saves != "interval":
             # A task may reply later. Create the part now, because ``hurry`` needs it before that.
             self._task_replies()
         return result
 
     def _new_reply(self, from_: From, value: Any) -> HeldReply:
-        is_shared = type(value) in PLAIN or not self.has_table
-        copy = value if is_shared else copy_of_reply(self, from_, value)
+        copy = value if type(value) in PLAIN else copy_of_reply(self, from_, value)
         return HeldReply(from_, copy, is_copy=copy is not value)
 
     def _hold_reply(self, from_: From, value: Any) -> None:
@@ -582,14 +570,9 @@ class DurableLoop(KeyLoop):
         a call to this key. It runs in the replying process. If the reply is never sent, the call
         fails when the key's process ends.
         """
-        if not self.has_table:
-            return False
+        if not self.has_table or self.life.saves == "interval":
+            return KeyLoop.holds_reply(self, from_, value)
         me = current()
-        if self.life.saves == "interval":
-            is_own_call = me is self.proc and from_.server == me.pid
-            if is_own_call:
-                answer_later(me, from_, True, copy_of_reply(self, from_, value))
-            return is_own_call
         reply = self._new_reply(from_, value)
         reply.detach()
         is_from_callback = me is self.proc and not self._is_beside_callbacks()
@@ -665,7 +648,7 @@ class DurableLoop(KeyLoop):
         """Save the unsaved snapshots, unless they can wait for the next message or a retry."""
         if self.life.gate.unsaved and (at_once or not self._may_save_later()):
             self._flush(live or (self.kept_state(),))
-        if self.proc.held:
+        if self.proc.held or self.life.is_full:
             self._resume_requests()
         if self.overload is not None and not self.life.gate.unsaved:
             self.overload.forget_if_idle()
@@ -991,6 +974,8 @@ class DurableLoop(KeyLoop):
 
     def hurry(self) -> None:
         KeyLoop.hurry(self)
+        if self.life.is_full:  # the messages that wait for room would end with the process
+            self.proc.put_first([Step(partial(put_back, self.proc))])
         if (replies := self.task_replies) is not None:
             replies.unhandled.record_senders()
 
@@ -1046,7 +1031,7 @@ class DurableLoop(KeyLoop):
 
     def break_cycles(self) -> None:
         self.tasks = self.receipts = self.watchers = self.task_replies = None
-        self.handle_call = self.module.handle_call  # in place of the wrapper from ``run``
+        KeyLoop.break_cycles(self)
 
     def _last_save(self, reason: Any) -> Any:
         """Do the final save or deletion; return the reason to fail callers with, or None."""

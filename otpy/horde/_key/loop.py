@@ -15,18 +15,23 @@ the user's callbacks.
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import wraps
+from functools import partial, wraps
 from math import inf
 from typing import Any, NoReturn
 
+from msgspec.structs import replace
+
 from otpy import process
+from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._methods import MethodCall, call_method
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._ticker import Ticker
-from otpy.behaviours.results import Ignore, Ok, Stop
-from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
+from otpy.behaviours.results import UNSET, Ignore, Ok, Reply, Stop
+from otpy.distribution.codec import PLAIN, DecodeError, decode, decode_exact, encode_stored
 from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key._machines.life import Ending, Life
+from otpy.horde._key.copies import copy_of_reply
 from otpy.horde._key.first_state import Templates, own_first_state
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
@@ -48,7 +53,9 @@ from otpy.horde._routing.key_values import (
     key_text,
 )
 from otpy.horde._rows.row import ClassRows, check_rows_of
+from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
+from otpy.runtime.delivery import answer_later
 from otpy.runtime.mailbox import hold, queued, unread
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
@@ -258,6 +265,54 @@ class KeyLoop(ChildLoop):
             check_changed_state(self.horde, self.local, self.state)
         if self.watch is not None and not self.watch.check(self.state):
             self.watch = None
+
+    # Replies.
+
+    def run(self, module: CallbackModule) -> None:
+        Loop.run(self, module)
+        self.handle_call = partial(self._run_handler, self.handle_call)
+
+    def break_cycles(self) -> None:
+        self.handle_call = self.module.handle_call  # in place of the wrapper from ``run``
+
+    def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
+        result = call_method(self, request, from_, state)
+        if type(result) is Reply and type(result.reply) in PLAIN:
+            return result
+        return self._finish_handler(from_, result)
+
+    def _run_handler(
+        self, handler: Callable[..., Any], request: Any, from_: From, state: Any
+    ) -> Any:
+        return self._finish_handler(from_, handler(request, from_, state))
+
+    def _finish_handler(self, from_: From, result: Any) -> Any:
+        """Wait for the result of a call's handler, and give it to ``_take_reply``."""
+        result = self.completed(result)
+        if self.is_async and is_awaitable(result):
+            return self._take_awaited_reply(from_, result)
+        try:
+            return self._take_reply(from_, result)
+        finally:
+            del result  # it may hold an error, whose traceback leads to this frame
+
+    async def _take_awaited_reply(self, from_: From, result: Any) -> Any:
+        return self._take_reply(from_, await result)
+
+    def _take_reply(self, from_: From, result: Any) -> Any:
+        """Return the result of a call's handler, with a copy of its reply."""
+        has_reply = issubclass(type_of(result), (Reply, Stop)) and result.reply is not UNSET
+        if not has_reply or type(result.reply) in PLAIN:
+            return result
+        return replace(result, reply=copy_of_reply(self, from_, result.reply))
+
+    def holds_reply(self, from_: From, value: Any) -> bool:
+        """Send a copy of a reply that this process gives with ``gen_server.reply``."""
+        me = current()
+        is_own_call = me is self.proc and from_.server == me.pid
+        if is_own_call:
+            answer_later(me, from_, True, copy_of_reply(self, from_, value))
+        return is_own_call
 
     # Messages.
 

@@ -18,11 +18,9 @@ from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.store import Maybe, Refused, Rejected, Store, Superseded, digest_of
 from otpy.horde._storage.table_store import TableStore
 from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
 from otpy.runtime.delivery import answer_later
 from otpy.runtime.logger import logger
 from otpy.terms.errors import OtpyError, StoreError, StoreRefused
-from otpy.terms.plain import class_name
 
 LOG = logger("otpy.horde")
 Release = Callable[[Waiters], None]  # sends the replies and runs the effects of a save
@@ -88,14 +86,6 @@ class Saving:
         self.doubt = None
         data = self.store.encoded(state)
         self.shared_attributes.check(state, data)
-        if self.life.saves == "each" and self.life.is_out_of_room(data):
-            warn_once(
-                current().node,
-                "merged_saves",
-                f"A server of the class {class_name(self.child[0])} has too many unsaved changes, "
-                "so save_state will not see each of them. Send its requests with horde.call or "
-                "horde.cast, which are held back until the saves have caught up",
-            )
         digest = digest_of(data)
         is_saved_later = self.life.saves == "interval" and self.life.phase != "starting"
         if is_saved_later and digest != self.life.gate.saved_digest:

@@ -28,8 +28,8 @@
 4. ``handle_alarm`` runs only after its attempt is saved. The attempt is saved as a later alarm,
    whose delay grows with each attempt, and which fires if the handler does not finish. A new alarm
    cancels the attempt.
-5. Unless several messages may share a save, the store gets each change. Requests wait while too
-   many changes are unsaved.
+5. Unless several messages may share a save, the store gets each change. Messages wait while too
+   many changes are unsaved. Just before a move they share a save instead, so that none is lost.
 6. A change that the store refuses is dropped with all later changes, and the earlier ones are
    saved.
 7. After other errors a change is dropped only while the store can be read: when all callers have
@@ -194,6 +194,7 @@ class SavedLife(Life):
         "deletes_itself",
         "effects",
         "gate",
+        "is_full",
         "is_new",
         "must_check_row",
         "pause",
@@ -212,6 +213,7 @@ class SavedLife(Life):
         self.effects: list[Callable[[], object]] = []  # functions to run after the next save
         self.books = NO_BOOKS
         self.is_new = True
+        self.is_full = False  # True while all messages wait for saves, by rule 5
         self.must_check_row = reason == "recovery"
         self.checked_at = -inf  # when the latest load or check of the row began
         # The messages that were already queued when the row was last checked, and therefore need no
@@ -293,6 +295,13 @@ class SavedLife(Life):
                 return False
         return now < self.refuses_from and not self.books.is_deleting
 
+    def takes_messages(self) -> bool:
+        """Return whether there is room for the change of any message, even if it is no request."""
+        unsaved = self.gate.unsaved
+        if self.saves == "each" and unsaved and len(unsaved) >= self._room_for(unsaved[-1].data):
+            self.is_full = True
+        return self.is_moving or not self.is_full
+
     def begin_message(self, queued: int, now: float) -> None:
         """Note the start of a message. Only messages that are already queued may share its save."""
         if self.gate.unsaved:
@@ -345,13 +354,9 @@ class SavedLife(Life):
         return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
 
     def _room(self, data: bytes | None) -> int:
-        # When every change is saved separately, new requests wait once the unsaved snapshots reach
-        # ``_room_for``. Other messages cannot wait, so allow twice as many snapshots.
+        # When every change is saved separately, messages wait once the unsaved snapshots reach
+        # ``_room_for``. The next snapshot may be larger, so allow twice as many.
         return self._room_for(data) * (2 if self.saves == "each" else 1)
-
-    def is_out_of_room(self, data: bytes | None) -> bool:
-        """Return whether a new snapshot would replace the latest one."""
-        return len(self.gate.unsaved) >= self._room(data)
 
     # The alarm.
 
