@@ -107,7 +107,7 @@ def test_casts_to_the_pid_wait_in_an_outage_so_that_each_change_is_saved(shop):
     casts_in_an_outage(s)
     Store.is_away = False
     s.sim.let_pass(30)
-    assert SAVED == [*range(450)]
+    assert [*range(450)] == SAVED
 
 
 def test_casts_that_wait_for_room_survive_a_move(shop):
