@@ -328,19 +328,6 @@ WARNINGS: dict[str, Kind] = {
             "because changes that were saved only in that row are then lost."
         ),
     ),
-    "shared_class_attribute": Kind(
-        loggers=("otpy.gen_server",),
-        quote="has no annotation, so it is not a field",
-        cause=(
-            "A class in a saved state has a container, such as a list, as a class attribute "
-            "without an annotation. All servers of the node share that container, and changes to "
-            "it are not saved."
-        ),
-        remedy=(
-            "Make it a field, as in `items: list = field(default_factory=list)`. If it is meant to "
-            "be shared, annotate it with `ClassVar`."
-        ),
-    ),
     "slow_saves": Kind(
         loggers=("otpy.gen_server",),
         quote="gets calls faster than it can save their changes",
@@ -354,19 +341,6 @@ WARNINGS: dict[str, Kind] = {
             "would be lost."
         ),
     ),
-    "state_in_self": Kind(
-        loggers=("otpy.gen_server",),
-        quote="as the state, but self is not saved",
-        cause=(
-            "The `init` of a durable server returns `self` or one of its attributes as the state. "
-            "At the next start the saved state replaces that object, so changes that you make "
-            "through `self` are lost."
-        ),
-        remedy=(
-            "Return a separate object from `init`, and change it only through the `state` "
-            "parameter of each callback."
-        ),
-    ),
     "state_saved_without_row": Kind(
         loggers=("otpy.supervisor",),
         quote="has saved an unchanged state of",
@@ -376,16 +350,6 @@ WARNINGS: dict[str, Kind] = {
             "requires."
         ),
         remedy="Let the function of the `horde.Row` return `None` for that state.",
-    ),
-    "uncopied_initial_state": Kind(
-        loggers=("otpy.gen_server",),
-        quote="init keeps its state, or a part of it, in",
-        cause=(
-            "`init` keeps a second reference to the state that it returns, so otpy cannot give the "
-            "server a copy. New servers then share whatever `init` has not created itself, and "
-            "changes through that reference can be lost after a restart."
-        ),
-        remedy="Use only the `state` parameter of each callback.",
     ),
     "unsafe_horde_database": Kind(
         loggers=("otpy.horde",),
@@ -397,18 +361,6 @@ WARNINGS: dict[str, Kind] = {
         remedy=(
             "Change the setting as the message says. If the data is disposable, as in tests, you "
             "can silence the warning."
-        ),
-    ),
-    "unsaved_attribute": Kind(
-        loggers=("otpy.gen_server",),
-        quote="but attributes of self are not saved",
-        cause=(
-            "A durable server has no state, and has changed an attribute of `self`. Only the state "
-            "is saved, so that change is lost when the server stops."
-        ),
-        remedy=(
-            "Return the data from `init` as the state, and change it through the `state` parameter "
-            "of each callback."
         ),
     ),
     "unsaved_task_result": Kind(

@@ -229,7 +229,7 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
 
     - Under pytest and in a simulation, any server crashes with an ``AssertionError`` if its state
       changes during such a method. The check does not look into the objects of libraries, such as
-      connections. If the method needs a cache, keep it on ``self`` or in a ``cached_property``.
+      connections. If the method needs a cache, keep it in a ``cached_property``.
     - In production, a node checks each such method only once, at its first request to a durable
       server. If the state has changed, the node logs a warning and ignores the option. If a later
       request changes the state in place, otpy does not notice, and the change may be lost. So may a

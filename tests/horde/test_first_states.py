@@ -1,4 +1,4 @@
-"""A new durable server gets a copy of its first state, unless a copy could break its class."""
+"""A new durable server gets a copy of its first state, and of any constant in a later one."""
 
 import asyncio
 import enum
@@ -17,7 +17,19 @@ import msgspec
 import pydantic
 import pytest
 
-from otpy import GenServer, MaybeHandled, NoReply, Ok, gen_server, horde, process, task, timer
+from otpy import (
+    GenServer,
+    MaybeHandled,
+    NoReply,
+    Ok,
+    Reply,
+    StartError,
+    gen_server,
+    horde,
+    process,
+    task,
+    timer,
+)
 from tests.horde.key_shop import A
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL
@@ -236,12 +248,6 @@ def test_aliases_and_cycles_keep_their_shape(carts, set_empty):
     assert holds(lambda _, cart: cart.alias is cart.goods and cart.goods[1] is cart)
 
 
-def test_a_state_that_cannot_be_copied_is_left_alone(carts, set_empty):
-    set_empty(Plain())
-    EMPTY.lock = threading.Lock()  # it is no field, so the state can still be saved
-    assert holds(lambda _, cart: cart is EMPTY)
-
-
 class HandingOff(Cart):
     def hand_off(self, cart):
         return cart
@@ -256,8 +262,23 @@ class SavingItself(Cart):
 
 
 @pytest.mark.parametrize("cls", [HandingOff, SavingItself])
-def test_a_class_that_chooses_what_is_saved_keeps_its_state(carts, cls):
-    assert holds(lambda _, cart: cart is EMPTY, cls)
+@pytest.mark.parametrize("source", ["shallow copy", "default of handed_over"])
+def test_a_class_that_chooses_what_is_saved_shares_no_constant(carts, monkeypatch, cls, source):
+    monkeypatch.setattr(Cart, "first", SOURCES[source])
+    assert [add("ann", "tea", cls), add("bob", "gin", cls)] == [["tea"], ["gin"]]
+
+
+class Caching(Cart):
+    def first(self):
+        return {"goods": horde.handed_over(EMPTY["goods"]), "cache": LIVE}
+
+    def hand_off(self, cart):
+        return cart["goods"]
+
+
+def test_a_part_that_hand_off_leaves_out_stays_shared(carts):
+    assert_apart(Caching)
+    assert holds(lambda _, cart: cart["cache"] is LIVE, Caching)
 
 
 def test_a_server_without_a_store_keeps_its_state(start_supervised):
@@ -275,11 +296,55 @@ def test_without_init_the_key_is_the_state(carts):
     assert horde.call("carts", (WithoutInit, ("a", 1)), WithoutInit.get(), PATIENT) == ("a", 1)
 
 
-def test_a_class_attribute_is_left_alone_with_a_warning(carts, monkeypatch, caplog):
+def test_an_attribute_of_the_class_is_copied_like_any_constant(carts, monkeypatch):
     monkeypatch.setattr(Cart, "DEFAULTS", EMPTY)
-    add("bob", "gin")  # only the first server logs the warning
-    assert holds(lambda self, cart: cart is self.DEFAULTS)
-    assert "all new servers on this node share" in caplog.text
+    assert_apart()
+
+
+# Constants in later states.
+
+RESETS = {
+    "whole": lambda cart: Reply(None, EMPTY),
+    "shallow copy": lambda cart: Reply(None, dict(EMPTY)),
+    "field": lambda cart: Reply(None, Plain(EMPTY["goods"])),
+    "frozen field": lambda cart: Reply(None, Frozen(EMPTY["goods"])),
+    "named tuple": lambda cart: Reply(None, Named(EMPTY["goods"])),
+    "model": lambda cart: Reply(None, Model(goods=EMPTY["goods"])),
+    "struct": lambda cart: Reply(None, Struct(EMPTY["goods"])),
+    "attribute of the class": lambda cart: Reply(None, Cart.DEFAULTS),
+    "in place": lambda cart: cart.update(EMPTY),
+    "before handle_continue": lambda cart: Reply(None, EMPTY, continue_=None),
+}
+
+
+class Resetting(Cart):
+    @gen_server.request
+    def reset(self, cart, how):
+        return RESETS[how](cart)
+
+    def handle_continue(self, step, cart):
+        cart["gift"] = True
+
+
+@pytest.mark.parametrize("send", [horde.call, horde.cast])
+@pytest.mark.parametrize("how", RESETS)
+def test_a_constant_that_enters_a_later_state_is_copied(carts, send, how):
+    for key in ("ann", "bob"):
+        send("carts", (Resetting, key), Resetting.reset(how))
+    assert_apart(Resetting)
+    assert ({"goods": []}, Frozen([])) == (EMPTY, Cart.DEFAULTS)
+
+
+def test_only_the_constant_is_replaced(carts):
+    def put(_, cart):
+        LIVE["goods"] = cart["goods"]
+        cart["deep"] = [(EMPTY, NOBODY)]
+        cart["same"] = EMPTY
+
+    holds(put)
+    assert holds(lambda _, cart: cart["goods"] is LIVE.pop("goods"))
+    assert holds(lambda _, cart: cart["deep"][0][0] is cart["same"] is not EMPTY)
+    assert holds(lambda _, cart: cart["deep"][0][1] is NOBODY)
 
 
 # How ``self.kept`` is made from the state, and how it leads back to the goods.
@@ -292,29 +357,52 @@ REFERENCES = {
 }
 
 
-@pytest.mark.parametrize("reads_state", [False, True])
-@pytest.mark.parametrize("reference", REFERENCES)
-def test_self_still_leads_to_the_state(carts, monkeypatch, caplog, reference, reads_state):
-    keep, follow = REFERENCES[reference]
-
+def keeping(keep, make):
     def first(self):
-        cart = horde.handed_over(Plain()) if reads_state else Plain()
+        cart = make()
         self.kept = keep(cart)
         return cart
 
+    return first
+
+
+@pytest.mark.parametrize("constants", [[], [Cart.DEFAULTS]])
+@pytest.mark.parametrize("reference", REFERENCES)
+def test_self_may_lead_to_the_state_from_handed_over(carts, monkeypatch, reference, constants):
+    keep, follow = REFERENCES[reference]
+    first = keeping(keep, lambda: horde.handed_over(Plain([*constants])))
     monkeypatch.setattr(Cart, "first", first)
     assert holds(lambda self, cart: follow(self.kept) is cart.goods)
-    assert len([one for one in caplog.messages if "self.kept" in one]) == (not reads_state)
+    assert holds(lambda _, cart: all(one is not Cart.DEFAULTS for one in cart.goods))
 
 
-def test_a_constant_that_self_keeps_from_handed_over_gets_a_warning(carts, monkeypatch, caplog):
-    def first(self):
-        self.kept = horde.handed_over(EMPTY)
-        return self.kept
+@pytest.mark.parametrize("reference", REFERENCES)
+def test_a_new_server_whose_reference_would_go_stale_fails(carts, monkeypatch, reference):
+    monkeypatch.setattr(Cart, "first", keeping(REFERENCES[reference][0], Plain))
+    with pytest.raises(StartError, match=r"in self\.kept.*only the state parameter"):
+        add("ann", "tea")
+    assert horde.stored_keys("carts", Cart) == []
 
-    monkeypatch.setattr(Cart, "first", first)
-    assert holds(lambda self, cart: self.kept is cart)
-    assert "self.kept" in caplog.text
+
+@pytest.mark.parametrize("make", [lambda: EMPTY, lambda: horde.handed_over(EMPTY)])
+def test_so_does_one_that_keeps_a_constant_as_its_state(carts, monkeypatch, make):
+    monkeypatch.setattr(Cart, "first", keeping(lambda cart: cart, make))
+    with pytest.raises(StartError, match=r"self\.kept"):
+        add("ann", "tea")
+
+
+@pytest.mark.parametrize("cls", [Cart, HandingOff, SavingItself])
+def test_so_does_one_whose_state_is_self(carts, monkeypatch, cls):
+    monkeypatch.setattr(Cart, "first", lambda self: self)
+    with pytest.raises(StartError, match=r"a part of it, in self\. "):
+        add("ann", "tea", cls)
+
+
+def test_a_saved_server_still_starts_with_such_a_class(carts, monkeypatch):
+    add("ann", "tea")
+    horde.stop("carts", (Cart, "ann"))
+    monkeypatch.setattr(Cart, "first", keeping(goods_of, Plain))
+    assert add("ann", "gin") == ["tea", "gin"]
 
 
 class Continuing(Cart):

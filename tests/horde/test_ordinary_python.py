@@ -4,7 +4,6 @@ import asyncio
 import enum
 import threading
 from collections import namedtuple
-from dataclasses import dataclass
 from functools import wraps
 
 import pytest
@@ -49,31 +48,10 @@ def test_a_value_that_equals_a_key_is_that_key(key, plain):
     assert horde.stored_keys("h", Named) == []
 
 
-class Aliased(Named):
-    def init(self, key):
-        self.key = []
-        return Ok(self.key)
-
-
 class Restored(Named):
     def init(self, key):
         self.key = horde.handed_over(default=[])
         return Ok(self.key)
-
-
-@dataclass
-class Stateless(GenServer):
-    count: int = 0
-
-    @gen_server.request
-    def add(self, state):
-        self.count += 1
-
-
-@dataclass
-class Itself(Stateless):
-    def init(self, key):
-        return Ok(self)
 
 
 class Proxy(GenServer):
@@ -101,9 +79,6 @@ class Yields(Named):
 
 
 WARNINGS = {
-    Aliased: "returns self.key as",
-    Itself: "returns self as",
-    Stateless: "changes self.count",
     ReturnsOk: "Reply(reply, new_state)",
     Yields: "a generator",
 }

@@ -1,22 +1,14 @@
-"""What otpy says about a state that shares a class attribute, or that holds a client."""
+"""What otpy says about a state that holds a client."""
 
 import threading
-from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import ClassVar, NamedTuple
 
-import attrs
-import msgspec
-import pydantic
 import pytest
 
 from otpy import GenServer, Ok, OtpyError, Reply, horde
-from otpy.distribution.codec import encode
 from tests.horde.key_shop import A
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL
-
-# ruff: noqa: RUF012 - these classes make that mistake on purpose
 
 
 class Holder(GenServer):
@@ -29,77 +21,9 @@ class Holder(GenServer):
         return Reply(None, STATES[name]())
 
 
-class SavedHolder(Holder):
-    def load_state(self, key):
-        return None
-
-    def save_state(self, key, state, version):
-        return True
-
-
 @dataclass
 class Contents:
-    items = []
-
-
-@dataclass(slots=True)
-class Several:
-    count: int = 0
-    prices = defaultdict(int)
-    _seen = set()
-
-
-class Tagged:
-    tags = {}
-
-
-@dataclass
-class Inheriting(Tagged):
-    count: int = 0
-
-
-@dataclass
-class ContentsOfAnother:
-    """Its name begins with that of a class with the mistake."""
-
     items: list = field(default_factory=list)
-    known: ClassVar[dict] = {}
-    LIMITS = [1, 2]
-    __bookkeeping__ = {}
-    sizes = (1, 2)
-
-
-@dataclass
-class Overriding(ContentsOfAnother):
-    items = []
-    known = {"tea": 1}
-
-
-@pydantic.dataclasses.dataclass
-class Validated:
-    items: list[str] = field(default_factory=list)
-
-
-@pydantic.dataclasses.dataclass
-class ValidatedContents:
-    items = []
-
-
-class Model(pydantic.BaseModel):
-    model_config = {"frozen": True}
-
-
-class Struct(msgspec.Struct):
-    items = []
-
-
-@attrs.define
-class Defined:
-    items = []
-
-
-class Pair(NamedTuple):
-    first: int = 1
 
 
 @dataclass
@@ -107,63 +31,7 @@ class Connected:
     client: object = field(default_factory=threading.Lock)
 
 
-@dataclass
-class ConnectedContents(Connected, Contents):
-    pass
-
-
-STATES = {
-    "plain": Contents,
-    "several": Several,
-    "inherited": Inheriting,
-    "nested": lambda: {"carts": [Pair(Contents())]},
-    "many": lambda: [Several(count) for count in range(100)],
-    "shared": lambda: [Contents()] * 2,
-    "libraries": lambda: [ValidatedContents(), Struct(), Defined()],
-    "correct": lambda: [ContentsOfAnother(), Overriding(), Validated(), Model(), Pair(), Contents],
-    "client": Connected,
-    "client and list": ConnectedContents,
-}
-NAMED = {
-    "plain": ["Contents.items"],
-    "several": ["Several._seen", "Several.prices"],
-    "inherited": ["Inheriting.tags"],
-    "nested": ["Contents.items"],
-    "many": ["Several._seen", "Several.prices"],
-    "shared": ["Contents.items"],
-    "libraries": ["Defined.items", "Struct.items", "ValidatedContents.items"],
-    "correct": [],
-}
-
-
-def named(caplog):
-    lines = [line for line in caplog.messages if "has no annotation" in line]
-    return sorted(line.split()[0].removeprefix(f"{__name__}.").rstrip(",") for line in lines)
-
-
-@pytest.mark.parametrize("cls", [Holder, SavedHolder])
-@pytest.mark.parametrize("state", NAMED)
-def test_each_attribute_without_an_annotation_gets_one_warning(shop, caplog, cls, state):
-    s = shop(cls, hosts="a", store=URL)
-    encode(Contents())  # a class that is only sent gets no warning
-    for key in ("ann", "bob"):
-        s.call(A, "correct", key)
-        s.call(A, state, key)
-    assert named(caplog) == NAMED[state]
-    assert s.problems() == []
-
-
-def test_the_class_of_a_state_that_only_save_state_can_save_is_checked_too(shop, caplog):
-    shop(SavedHolder, hosts="a").call(A, "client and list")
-    assert named(caplog) == ["ConnectedContents.items"]
-
-
-def test_a_state_that_is_not_stored_gets_no_such_warning(shop, caplog):
-    shop(Holder, hosts="a").call(A, "plain")
-    assert named(caplog) == []
-
-
-# A client in the state.
+STATES = {"client": Connected}
 
 
 class ConnectedAtOnce(Holder):
@@ -217,7 +85,7 @@ def test_so_does_the_loss_of_the_hand_off_of_a_child(shop, caplog):
 class Advised(GenServer):
     def init(self, key):
         self.client = threading.Lock()
-        return Ok(ContentsOfAnother())
+        return Ok(Contents())
 
     def handle_call(self, item, from_, cart):
         with self.client:
@@ -225,7 +93,7 @@ class Advised(GenServer):
         return Reply(cart.items)
 
 
-def test_a_class_that_follows_both_pieces_of_advice_keeps_its_data_apart(shop, caplog):
+def test_a_class_that_follows_the_advice_keeps_its_data_apart(shop, caplog):
     s = shop(Advised, hosts="a", store=URL)
     s.call(A, "tea")
     s.sim.call(A, horde.stop, "carts", (Advised, "ann"))

@@ -126,17 +126,14 @@ def call(
     module.
 
     A new durable server also starts with a copy of the state from ``init``, so ``Ok(EMPTY)`` shares
-    no data. Inside that state, a constant with ``eq=False`` keeps its identity, also if it is an
-    attribute of the server's class. A thread or a global variable to which ``init`` has given the
-    state keeps the original, so do that in ``handle_continue``. The state is not copied if a part
-    of it cannot be sent, if the class has ``hand_off`` or ``save_state``, or if otpy finds a
-    reference to it in ``self`` or ``continue_``. In these cases, let ``init`` create all of it. Do
-    so too if ``init`` calls ``handed_over``. Such an ``init`` may give its state away, so the state
-    is copied only if it contains an object of the server's class or module, such as a constant
-    list. Then the whole state is copied; see ``handed_over`` for how to give it to a listener.
+    no data. If ``init`` keeps a reference to that state in ``self`` or ``continue_``, the start
+    fails. A thread or a global variable to which ``init`` has given the state keeps the original,
+    so do that in ``handle_continue``. For an ``init`` that needs the real state, see
+    ``handed_over``.
 
-    Only the state from ``init`` is copied in this way. So if a request resets the state to a
-    constant, copy that constant yourself, with ``copy.deepcopy``.
+    A constant that enters the state later is copied too, as after ``Reply(None, EMPTY)`` or
+    ``cart.items = NO_ITEMS``. That happens when the method has returned, so do not change the
+    constant in the same method. Inside a state, a constant with ``eq=False`` keeps its identity.
 
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
     crashed, lost its connection or did not reply within ``timeout``. That includes a server that

@@ -24,13 +24,17 @@ from msgspec.structs import replace
 
 from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
-from otpy.behaviours._loop import OwnItem
+from otpy.behaviours._loop import OwnItem, callback_for
 from otpy.behaviours._methods import MethodCall, call_method, cast_method
-from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
+from otpy.behaviours._ticker import Ticker
+from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import PLAIN, decode_exact
 from otpy.horde._children.local_child import callback
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
+from otpy.horde._key.constants import ClassConstants
 from otpy.horde._key.copies import copy_of_reply, copy_plain_call
+from otpy.horde._key.first_state import check_first_state, own_first_state
+from otpy.horde._key.fresh_values import has_fresh_value
 from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
@@ -42,6 +46,7 @@ from otpy.horde._key.saving import LOG, Release, Saving
 from otpy.horde._key.state_warnings import FirstRead, TrustedReads
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
+from otpy.horde._key.unsaved_data import DataGuard
 from otpy.horde._key.watchers import KeyWatchers
 from otpy.horde._routing._machines.routes import REMINDER
 from otpy.horde._routing.key_values import (
@@ -119,13 +124,20 @@ class Ringing(OwnItem):
         return "alarm"
 
 
+def _callback_name(item: Any) -> str:
+    name = callback_for(Cast(None) if type_of(item) is Posted else item)
+    return "handle_tick" if type_of(item) is Ticker else name or "handle_info"
+
+
 @final
 class DurableLoop(KeyLoop):
     """The loop of one key with a saved state."""
 
     __slots__ = (
         "alarm_timer",
+        "constants",
         "first_read",
+        "guard",
         "ids",
         "init_continues",
         "is_reading",
@@ -196,6 +208,8 @@ class DurableLoop(KeyLoop):
     def run(self, module: CallbackModule) -> None:
         KeyLoop.run(self, module)
         self.store.use(module)
+        self.constants = self.horde.node.own(ClassConstants)[type(module)]
+        self.guard = DataGuard(self.horde.node, module)
 
     def attach(self, proc: Process) -> None:
         KeyLoop.attach(self, proc)
@@ -209,7 +223,8 @@ class DurableLoop(KeyLoop):
         self.begin_work()
         if self.life.phase == "loading":
             self._load()
-        self.complete(KeyLoop.run_init, self)
+        with self.guard.exempting(self.get_state):
+            self.complete(KeyLoop.run_init, self)
 
     def _load(self) -> None:
         try:
@@ -247,6 +262,27 @@ class DurableLoop(KeyLoop):
         elif self.life.replies or self.life.effects or self.init_continues:
             self._changed()
 
+    def _own_first_state(self, given: Ok[Any], inherited: tuple[Any, ...]) -> None:
+        reads_state = self.init_reads_state
+        try:
+            if not (inherited or reads_state):
+                check_first_state(self.module, given.state)
+            # With ``hand_off`` or ``save_state``, a state may hold parts that are not saved.
+            if not inherited and self.has_table and not self.has_hand_off:
+                self.state = own_first_state(self.constants, self.module, given, reads_state)
+            if not inherited or self.state is not inherited[0]:
+                self._copy_constants()
+        except Exception as error:  # noqa: BLE001 - ``hand_off`` may raise anything
+            self._init_failed(error)
+
+    def _copy_constants(self) -> None:
+        """Give the state its own copy of each constant that would be saved with it."""
+        found = self.constants.find(self.state)
+        if found and self.has_hand_off:  # the other parts may be shared on purpose, as a cache is
+            found &= {id(self.state), *self.constants.find(self.kept_state())}
+        if found:
+            self.state = self.constants.replaced(self.state, found)
+
     def _begin(self) -> None:
         """Note what ``init`` has changed, and resume the alarm and tasks, for ``init_done``."""
         life = self.life
@@ -263,6 +299,8 @@ class DurableLoop(KeyLoop):
                 raise unread_part()
             if has_moved_unsaved or life.alarm != life.gate.saved_alarm or life.books.edits:
                 self.saving.record(kept)
+            elif loaded is None and has_fresh_value(type(self.module), kept):
+                self.store.encoded(kept)  # without a saved digest, the first message saves it
             else:
                 life.gate.saved_digest = self._digest_of_row(loaded, kept)
         except Refused as error:
@@ -494,7 +532,19 @@ class DurableLoop(KeyLoop):
         """Dispatch a message. The base classes then use ``call_method`` or ``cast_method``."""
         self.life.begin_message(unread(self.proc), self.now())
         self.is_reading = False
-        self.complete(KeyLoop.handle, self, item)
+        # A request method begins its check in ``note_method``, where its name is known.
+        is_method = type_of(item) in (Call, Cast) and type(item.request) is MethodCall
+        if not is_method and self._reaches_callback(item):
+            self.guard.begin(_callback_name(item), self.state)
+        try:
+            self.complete(KeyLoop.handle, self, item)
+        finally:
+            self._report_unsaved_data()
+
+    def _report_unsaved_data(self) -> None:
+        """End the check of a callback whose message cannot be refused."""
+        if self.guard.callback is not None and (found := self.guard.end(self.state)):
+            self.guard.report(found, self.local.title)
 
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
         self.note_method(request)
@@ -507,6 +557,9 @@ class DurableLoop(KeyLoop):
     def note_method(self, request: MethodCall) -> None:
         """Set ``is_reading`` if a request's method is read-only, and was not seen to write."""
         method = self.module._otpy_methods.get(request.name)
+        if method is not None:
+            self._report_unsaved_data()  # one message may run several methods
+            self.guard.begin(request.name, self.state)
         self.is_reading = method is not None and method.is_read_only
         if self.is_reading and not self.checks_read_only:
             is_trusted = self.proc.node.own(TrustedReads).get((type_of(self.module), request.name))
@@ -518,10 +571,13 @@ class DurableLoop(KeyLoop):
     def go_on(self, arg: Any) -> None:
         """Run ``handle_continue``, after a callback has returned ``continue_=``."""
         self.is_reading = False
+        self._report_unsaved_data()
+        self._or_stop(self._copy_constants)
         if self.answers_are_held:
             self.life.end_batch()  # save now, so that replies do not wait for ``handle_continue``
             self._changed()
-        self.complete(KeyLoop.go_on, self, arg)
+        with self.guard.exempting(self.get_state):
+            self.complete(KeyLoop.go_on, self, arg)
 
     # Holding replies back until the state is saved.
 
@@ -534,6 +590,12 @@ class DurableLoop(KeyLoop):
         """Hold the reply of a call's handler back until the state is saved."""
         if not self.saving.records_each_message:
             return KeyLoop._take_reply(self, from_, result)
+        # ``ids`` marks a request from ``horde.tell``, which has no caller to refuse.
+        if self.proc.handling is from_ and self.ids is None:
+            returned = result.state if type_of(result) in (Reply, NoReply, Stop) else UNSET
+            if found := self.guard.end(self.state if returned is UNSET else returned):
+                # As after a crash, the callback's changes are dropped and the key is loaded again.
+                return Stop(("not_saved", f"{self.local.title}: {found[0]}"))
         if issubclass(type_of(result), Reply):
             self._hold_reply(from_, result.reply)
             return NoReply(result.state, result.timeout, result.continue_)
@@ -618,6 +680,7 @@ class DurableLoop(KeyLoop):
     def _changed(self) -> None:
         """Save the state, now or later, because a callback may have changed it."""
         self.recorded_state = UNSET
+        self._or_stop(self._copy_constants)
         interval = self.horde.key_options.save_interval
         if interval is None or self.life.deletes_itself:
             return self._save(at_once=False)
@@ -908,7 +971,10 @@ class DurableLoop(KeyLoop):
         def handle_alarm(_: None, state: Any) -> Any:
             return self.module.handle_alarm(state)
 
+        self.guard.begin("handle_alarm", self.state)
         self.complete(self._run, handle_alarm, None, Ringing())
+        self._report_unsaved_data()
+        self._or_stop(self._copy_constants)
         self._save()
 
     # Saved tasks, and the deletion that waits for them.
@@ -1025,7 +1091,9 @@ class DurableLoop(KeyLoop):
             self.saved_tasks().kill_runs()
 
     def _call_terminate(self, reason: Any) -> None:
-        KeyLoop._call_terminate(self, reason)
+        self._report_unsaved_data()
+        with self.guard.exempting(self.get_state):
+            KeyLoop._call_terminate(self, reason)
         if self.task_replies is not None:
             self.task_replies.send_last()
 

@@ -3,17 +3,17 @@
 After ``Ok(EMPTY)`` or ``Ok(dict(DEFAULTS))``, all new servers would otherwise change the same
 objects, and save each other's data.
 
-But ``init`` may also keep a reference to its state, as in ``self.index = Index(state.items)``.
-Changes through that reference would never reach a copy, so such a state is left alone.
+But ``init`` may also keep a reference to its state, as in ``self.index = Index(state.items)``. At
+the next start the saved state replaces that object, and the reference leads to stale data. So such
+a class is refused before it has saved anything.
 
 An ``init`` that calls ``handed_over`` gets the real state at every start, so it may rightly give
 that state to anybody, such as a thread or a library. No search could find all those references. Its
-state is therefore copied only if it contains a template, and so is known to be shared. The whole
+state is therefore copied only if it contains a constant, and so is known to be shared. The whole
 state is copied then, because its other parts may be shared too, for example with another module.
 """
 
 import gc
-import sys
 from collections.abc import Container, Iterator
 from types import FunctionType, ModuleType
 from typing import Any
@@ -21,61 +21,58 @@ from typing import Any
 from otpy.behaviours.results import UNSET, Ok
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
-from otpy.horde._key.state_warnings import attributes_of, own_classes
+from otpy.horde._key.constants import Constants
+from otpy.horde._key.contents import attributes_of
 from otpy.runtime._current import running_task
-from otpy.runtime._mistakes import warn_once
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.plain import class_name
-from otpy.terms.values import type_of
+from otpy.terms.values import is_hashable, type_of
 
 MAX_SEARCHED = 200  # objects for each attribute, because a client can lead to the whole program
 NOT_SEARCHED = (type, ModuleType, Node, Process)
 
 
-class Templates(dict[type, dict[int, object]]):
-    """For each class of servers, the objects in the variables of its classes and modules, by id."""
-
-    def note(self, server: object) -> None:
-        """List them once, before any ``init`` can have put its own state into such a variable."""
-        if type(server) not in self:
-            variables = _variables(_owners(server))
-            found = {id(part): part for one in variables for part in _reachable(one, ())}
-            self.setdefault(type(server), found)
+def check_first_state(server: object, state: object) -> None:
+    """Raise ``TypeError`` if ``init`` returns ``self``, or a mutable attribute of ``self``."""
+    if state is server:
+        raise _stale_reference(server, "self")
+    for name, value in attributes_of(server).items():
+        if value is state and _is_mutable(state):
+            raise _stale_reference(server, f"self.{name}")
 
 
-def own_first_state(node: Node, server: object, given: Ok[Any], init_reads_state: bool) -> Any:
-    """Return a copy of the state in ``given``, or that state if the server still refers to it."""
-    owners = _owners(server)
-    copy, originals = copied_template(given.state, owners)
-    templates = node.own(Templates).get(type(server), {})
-    if init_reads_state and not any(one in templates for one in originals):
+def own_first_state(
+    constants: Constants, server: object, given: Ok[Any], init_reads_state: bool
+) -> Any:
+    """Return a copy of the state in ``given``. Raises ``TypeError`` if the server refers to it."""
+    if init_reads_state and not constants.find(given.state):
         return given.state
-    if not originals or not (kept := _kept_by_init(server, given)):
+    copy, originals = copied_template(given.state, constants.owners)
+    if not originals:
         return copy
-    constants = set(map(id, _variables(owners)))
-    for name, value in kept.items():
-        if any(id(one) in originals for one in _reachable(value, constants)):
-            warn_once(
-                node,
-                "uncopied_initial_state",
-                f"{class_name(type(server))}.init keeps its state, or a part of it, in {name}. So "
-                "the state is not copied, and new servers share whatever init has not created "
-                f"itself. Changes through {name} can also be lost after a restart. Use only the "
-                "state parameter of each callback",
-            )
-            return given.state
+    for name, value in _kept_by_init(server, given).items():
+        reached = {*map(id, _reachable(value, constants.variables))}
+        if value is given.state or not originals.keys().isdisjoint(reached - constants.variables):
+            if init_reads_state and not constants.is_constant(value):
+                return given.state  # the reference is right, so only the constants are replaced
+            raise _stale_reference(server, name)
     return copy
 
 
-def _owners(server: object) -> list[object]:
-    """Return a server's own classes and their modules."""
-    classes = own_classes(server)
-    return [*classes, *filter(None, (sys.modules.get(one.__module__) for one in classes))]
+def _stale_reference(server: object, name: str) -> TypeError:
+    return TypeError(
+        f"{class_name(type(server))}.init keeps its state, or a part of it, in {name}. A copy or "
+        f"the saved state replaces that object, so {name} would be out of date, and its changes "
+        "would be lost. Return a separate object from init, as in Ok(State()) with a dataclass, "
+        "and use only the state parameter of each callback"
+    )
 
 
-def _variables(owners: list[object]) -> list[object]:
-    return [one for owner in owners for one in vars(owner).copy().values()]
+def _is_mutable(value: object) -> bool:
+    hashing: object = type(value).__hash__
+    is_plain_object = hashing is object.__hash__ and bool(attributes_of(value))
+    return not is_hashable(value) or (is_plain_object and not callable(value))
 
 
 def _kept_by_init(server: object, given: Ok[Any]) -> dict[str, Any]:

@@ -82,8 +82,6 @@ class LocalHorde(Member):
         self.changed_keys: deque[bytes] = deque()
         # For each class, how many states have been test-encoded to check that they are sendable.
         self.checked_states: dict[type, int] = {}
-        # By class, how many requests ``AttributeWatch`` has checked for changes to ``self``.
-        self.watched_requests: dict[type, int] = {}
         self.watched: dict[Pid, None] = {}  # the keys at which calls of ``horde.watch`` wait
         self.task_replies_lock = RLock()
 

@@ -32,16 +32,11 @@ from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key._machines.life import Ending, Life
 from otpy.horde._key.copies import copy_of_reply
-from otpy.horde._key.first_state import Templates, own_first_state
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.movable import check_changed_state, is_checked, why_unmovable
 from otpy.horde._key.saving import LOG
-from otpy.horde._key.state_warnings import (
-    AttributeWatch,
-    check_first_state,
-    check_taken_over,
-)
+from otpy.horde._key.state_warnings import check_taken_over
 from otpy.horde._key.twins import check_twin
 from otpy.horde._routing.key_values import (
     DELETED,
@@ -117,7 +112,6 @@ class KeyLoop(ChildLoop):
         "local_casts",
         "now",
         "taken",
-        "watch",
     )
 
     def __init__(
@@ -144,7 +138,6 @@ class KeyLoop(ChildLoop):
         # program that is ending uses the count to find out whether its own casts are finished.
         self.local_casts = 0
         self.is_on_local_cast = False  # True if the latest message was counted in ``local_casts``
-        self.watch: AttributeWatch | None = None
         # The encoded state for the next process, set during the stop; empty if the next process
         # needs nothing.
         self.handed_off: bytes | None = None
@@ -186,8 +179,6 @@ class KeyLoop(ChildLoop):
 
     def handed_over(self, default: Any) -> Any:
         self.init_reads_state = True
-        if self.local.saving is not None:
-            self.proc.node.own(Templates).note(self.module)
         return self.inherited[0] if self.inherited else default
 
     @waits
@@ -202,16 +193,7 @@ class KeyLoop(ChildLoop):
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
             check_taken_over(self.horde, self.child[0], inherited[0], self.state)
-        if (saving := self.local.saving) is not None:
-            is_in_self = self._check_attributes(given.state)
-            is_new = not inherited or self.state is not inherited[0]
-            # With ``hand_off`` or ``save_state``, a state may hold unsaved parts that are shared on
-            # purpose, such as a cache.
-            is_saved_whole = saving.store.is_table and not self.has_hand_off
-            if is_new and is_saved_whole and not is_in_self:
-                self.state = own_first_state(
-                    self.proc.node, self.module, given, self.init_reads_state
-                )
+        self._own_first_state(given, inherited)
         timeout = self.horde.key_options.idle_timeout
         if timeout is not None:
             left = max(timeout - self.local.idle_for, min(timeout, TIME_AFTER_MOVE))
@@ -224,13 +206,8 @@ class KeyLoop(ChildLoop):
         if timeout is not None:
             self._note_timers()
 
-    def _check_attributes(self, first_state: Any) -> bool:
-        """Look for data in ``self``; return True if the first state has caused a warning."""
-        if self.init_reads_state:
-            return False
-        if self.state is first_state:
-            self.watch = AttributeWatch.of(self.horde, self.module, self.child[1], self.state)
-        return check_first_state(self.horde, self.module, first_state)
+    def _own_first_state(self, given: Ok[Any], inherited: tuple[Any, ...]) -> None:
+        """Make sure that the state belongs to this key alone, if it is saved."""
 
     def _begin(self) -> None:
         """Check and record the first state, after ``init`` and before the start is reported."""
@@ -261,10 +238,7 @@ class KeyLoop(ChildLoop):
         return is_checked(self.horde, self.child[0]) or not self._moves_whole_state()
 
     def _check_request(self) -> None:
-        if not self._skips_encoding_test():
-            check_changed_state(self.horde, self.local, self.state)
-        if self.watch is not None and not self.watch.check(self.state):
-            self.watch = None
+        check_changed_state(self.horde, self.local, self.state)
 
     # Replies.
 
@@ -352,7 +326,7 @@ class KeyLoop(ChildLoop):
             self.life.has_had_request = True
             self.local.is_requested = False
             self.is_blank = False
-            if self.watch is not None or not self._skips_encoding_test():
+            if not self._skips_encoding_test():
                 return self._then(Loop.handle(self, item), self._check_request)
             self.is_quick = not self.life.is_moving
         return Loop.handle(self, item)

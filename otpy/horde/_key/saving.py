@@ -10,7 +10,6 @@ from typing import Any
 from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._key._machines.life import SavedLife
 from otpy.horde._key.held_reply import HeldReply, has_waiting_caller
-from otpy.horde._key.shared_attributes import SharedAttributes
 from otpy.horde._routing.key_values import HAND_OFF, KeyedChild, described
 from otpy.horde._storage._machines.gate import Snapshot, Waiters
 from otpy.horde._storage.early_write import EarlyWrite
@@ -34,7 +33,6 @@ class Saving:
         "doubt",
         "horde",
         "life",
-        "shared_attributes",
         "since",
         "storage",
         "store",
@@ -47,14 +45,12 @@ class Saving:
         life: SavedLife,
         store: Store,
         storage: Storage,
-        shared_attributes: SharedAttributes,
     ) -> None:
         self.horde = horde
         self.child = child
         self.life = life
         self.store = store
         self.storage = storage
-        self.shared_attributes = shared_attributes
         self.since: float | None = None  # when the current save began; None between saves
         # The error for callers if it is unknown whether the last save worked.
         self.doubt: Any = None
@@ -85,7 +81,6 @@ class Saving:
         """Take a snapshot; return the replies that need not wait. Raises ``Refused``."""
         self.doubt = None
         data = self.store.encoded(state)
-        self.shared_attributes.check(state, data)
         digest = digest_of(data)
         is_saved_later = self.life.saves == "interval" and self.life.phase != "starting"
         if is_saved_later and digest != self.life.gate.saved_digest:

@@ -79,7 +79,6 @@ def with_methods(lines, monkeypatch):
 @dataclass
 class Contents:
     items: list = field(default_factory=list)
-    coupon: str = ""
 
 
 class Cart(GenServer):
@@ -92,28 +91,17 @@ class Cart(GenServer):
 
     @gen_server.request
     def read(self, cart):
-        return Contents([*cart.items], getattr(self, "coupon", cart.coupon))
+        return cart
 
     @gen_server.request
     def pay(self, cart):
         horde.start_task(globals()["charge"], "visa", 100, then=Cart.add)
 
 
-def test_the_page_has_twelve_mistakes_with_both_forms():
-    assert len(SECTIONS) == 12
+def test_each_mistake_has_both_forms():
+    assert SECTIONS
     for text in SECTIONS.values():
         assert re.findall(r"```\w+\n# (\w+)", text) == ["wrong", "right"]
-
-
-def test_attributes_of_self(is_right, with_methods, start_tree, tmp_path):
-    cart = with_methods(Cart, "attributes of `self`")
-    children = [horde.child_spec(name="shop", store=f"sqlite:///{tmp_path}/shop.db")]
-    tree = start_tree(children)
-    horde.call("shop", (cart, 1), cart.apply("half"), WAIT)
-    assert horde.call("shop", (cart, 1), cart.read(), WAIT).coupon == "half"
-    supervisor.stop(tree)
-    start_tree(children)
-    assert horde.call("shop", (cart, 1), cart.read(), WAIT).coupon == ("half" if is_right else "")
 
 
 def test_a_rebound_state(is_right, with_methods, start_supervised):

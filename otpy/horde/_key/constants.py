@@ -1,0 +1,134 @@
+"""Replaces the program's constants in a durable server's state with copies.
+
+After ``Reply(None, EMPTY)`` or ``cart.items = NO_ITEMS``, all servers would otherwise change the
+same object, and save each other's data. Only the constant is replaced, so references to the rest of
+the state stay valid.
+"""
+
+import sys
+from collections.abc import Container
+from types import ModuleType
+from typing import Any
+
+from otpy.distribution.codec import PLAIN
+from otpy.distribution.codec._copying import copied_template
+from otpy.gen_server import GenServer
+from otpy.horde._key.code_facts import function_of
+from otpy.horde._key.contents import containers_in, entries_of, is_of_library, kind_of, slots_of
+from otpy.terms.values import is_hashable, type_of
+
+_tuple: Any = tuple  # to a checker, its items may be anything
+
+
+def own_classes(cls: type) -> list[type]:
+    """Return the class of a server and its bases, without those of otpy."""
+    return [one for one in cls.__mro__ if one not in GenServer.__mro__]
+
+
+def owners_of(cls: type) -> list[object]:
+    """Return the own classes of a server and their modules."""
+    classes = own_classes(cls)
+    return [*classes, *filter(None, (sys.modules.get(one.__module__) for one in classes))]
+
+
+def program_variables(cls: type) -> list[Any]:
+    """Return the values that a server's code can name.
+
+    These are the variables of its classes and modules, and of the program's classes and modules
+    that those import.
+    """
+    found = _variables(owners_of(cls))
+    package = cls.__module__.partition(".")[0]
+
+    def is_own(module: str) -> bool:
+        return module.partition(".")[0] == package or not is_of_library(module)
+
+    modules = [one for one in found if type_of(one) is ModuleType and is_own(one.__name__)]
+    found += _variables(modules)
+    classes = [one for one in found if issubclass(type_of(one), type)]
+    return found + _variables([one for one in classes if is_own(str(one.__module__))])
+
+
+def _variables(owners: list[Any]) -> list[Any]:
+    variables = (one for owner in owners for one in vars(owner).copy().items())
+    return [value for name, value in variables if not name.startswith(("__", "_otpy_"))]
+
+
+class Constants:
+    """The mutable data in the variables of one class of servers.
+
+    It is listed once, before any ``init`` can have put its own state into such a variable.
+    """
+
+    def __init__(self, cls: type) -> None:
+        self.owners = owners_of(cls)
+        variables = program_variables(cls)
+        self.variables = {*map(id, variables)}
+        self.kept = variables  # so that their ids are not used again
+        for one in variables[:]:
+            if callable(one) and (function := function_of(one)):
+                variables += (function.__defaults__, function.__kwdefaults__)
+        found = containers_in(variables)
+        # An instance that is compared by identity may be a sentinel. It is copied only if it is the
+        # whole state.
+        self.sentinels = {x: one for x, one in found.items() if _has_identity(one)}
+        self.mutable = {
+            x: one for x, one in found.items() if x not in self.sentinels and not is_hashable(one)
+        }
+
+    def is_constant(self, value: object) -> bool:
+        """Return whether a value is one of the listed objects."""
+        return id(value) in self.mutable or id(value) in self.sentinels
+
+    def find(self, state: object) -> set[int]:
+        """Return the ids of the constants that a state is or contains."""
+        if id(state) in self.sentinels:
+            return {id(state)}
+        if not self.mutable or type_of(state) in PLAIN:
+            return set()
+        return containers_in([state]).keys() & self.mutable.keys()
+
+    def replaced(self, state: Any, constants: Container[int]) -> Any:
+        """Return the state, in which copies have taken the place of some constants."""
+        made: dict[int, Any] = {}
+
+        def visit(value: Any) -> Any:
+            if kind_of(type_of(value)) in ("value", "resource"):
+                return value
+            if id(value) not in made:
+                made[id(value)] = value
+                if id(value) in constants:
+                    made[id(value)], _ = copied_template(value, self.owners)
+                elif id(value) not in self.sentinels and id(value) not in self.mutable:
+                    entries = entries_of(value)
+                    new = {x: part for x, old in entries.items() if (part := visit(old)) is not old}
+                    made[id(value)] = _with_entries(value, entries, new) if new else value
+            return made[id(value)]
+
+        return visit(state)
+
+
+class ClassConstants(dict[type, Constants]):
+    """A node's constants, by the class of servers."""
+
+    def __missing__(self, cls: type) -> Constants:
+        return self.setdefault(cls, Constants(cls))
+
+
+def _has_identity(value: object) -> bool:
+    hashing: object = type_of(value).__hash__
+    return hashing is object.__hash__
+
+
+def _with_entries(container: Any, entries: dict[Any, Any], new: dict[Any, Any]) -> Any:
+    cls = type_of(container)
+    if issubclass(cls, tuple):
+        return _tuple.__new__(cls, (entries | new).values())
+    for key, part in new.items():
+        if kind_of(cls) != "record":
+            container[key] = part
+        elif (slot := slots_of(cls).get(key)) is not None:
+            slot.__set__(container, part)
+        else:
+            vars(container)[key] = part
+    return container

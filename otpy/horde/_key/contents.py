@@ -1,0 +1,175 @@
+"""Distinguishes data from resources, and reads the parts of data.
+
+*Data* is what a user would miss after a restart: sendable values, and instances of plain classes
+that only hold such values. A *resource* belongs to the running process, as a connection, a task, a
+pid or the ``From`` of a waiting caller does. A value that holds a resource counts as one too.
+"""
+
+import gc
+import sys
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from enum import Enum
+from functools import lru_cache
+from itertools import compress
+from types import FunctionType, MemberDescriptorType, MethodDescriptorType, ModuleType
+from typing import Any, Literal
+
+from otpy.distribution.codec import PLAIN, encode_stored
+from otpy.distribution.codec.arrays import is_array
+from otpy.distribution.codec.layouts import ConvertedLayout, ErrorLayout, layout_of
+from otpy.distribution.codec.packing import OWN_TYPES
+from otpy.terms.values import type_of
+
+Kind = Literal["value", "collection", "mapping", "record", "resource"]
+
+CACHED_CLASSES = 4096  # for how many classes the result of an analysis is kept
+COLLECTIONS = (list, tuple, set, frozenset, deque, bytearray)
+# The methods of these packages' base classes, such as ``append`` or ``model_dump``, do not make a
+# subclass more than a holder of data.
+DATA_PACKAGES = ("builtins", "collections", "pydantic", "msgspec")
+ACTIVE_METHODS = ("__call__", "__enter__", "__aenter__", "__next__", "__anext__")
+RESOURCE = object()  # the content of a value that is, or holds, a resource
+
+
+@lru_cache(CACHED_CLASSES)
+def kind_of(cls: type) -> Kind:
+    """Return what the instances of a class are. A ``"value"`` has no parts that are examined."""
+    if issubclass(cls, (*PLAIN, Enum)):
+        return "value"
+    if cls is object or issubclass(cls, (type, ModuleType)) or package_of(cls) == "otpy":
+        return "resource"
+    if issubclass(cls, dict):
+        return "mapping"
+    if issubclass(cls, COLLECTIONS):
+        return "collection"
+    layout = None
+    with suppress(Exception):  # the codec refuses such a class when it meets an instance
+        layout = layout_of(cls)
+    if cls in OWN_TYPES or is_array(cls) or isinstance(layout, (ConvertedLayout, ErrorLayout)):
+        return "value"
+    is_plain = bool(cls.__dictoffset__ or slots_of(cls)) and cls.__module__ != "builtins"
+    return "record" if layout or (is_plain and not has_public_methods(cls)) else "resource"
+
+
+@lru_cache(CACHED_CLASSES)
+def has_public_methods(cls: type) -> bool:
+    """Return whether the instances of a class manage their own insides, as a client does."""
+    return any(
+        not name.startswith(("_", "model_post_init")) or name in ACTIVE_METHODS
+        for base in cls.__mro__
+        if package_of(base) not in DATA_PACKAGES
+        for name, member in vars(base).copy().items()
+        if _is_method(member)
+    )
+
+
+def _is_method(member: object) -> bool:
+    kind = type_of(member)
+    is_decorated = callable(member) and hasattr(kind, "__get__") and kind is not staticmethod
+    return kind in (FunctionType, MethodDescriptorType) or is_decorated
+
+
+def package_of(cls: type) -> str:
+    """Return the name of the top-level package that defines a class."""
+    return str(cls.__module__).partition(".")[0]
+
+
+def is_of_library(module: str) -> bool:
+    """Return whether a module belongs to otpy, the standard library or an installed package."""
+    package = module.partition(".")[0]
+    file: str = getattr(sys.modules.get(module), "__dict__", {}).get("__file__") or ""
+    is_installed = "site-packages" in file or "dist-packages" in file
+    return is_installed or package == "otpy" or package in sys.stdlib_module_names
+
+
+@lru_cache(CACHED_CLASSES)
+def slots_of(cls: type) -> dict[str, Any]:
+    """Return the descriptors of a class's slots, by name."""
+    return {
+        name: member
+        for base in cls.__mro__
+        for name, member in vars(base).copy().items()
+        if type(member) is MemberDescriptorType and not name.startswith("__")
+    }
+
+
+@lru_cache(CACHED_CLASSES)
+def cached_properties(cls: type) -> frozenset[str]:
+    """Return the names of a class's cached properties, whichever library has made them."""
+    members = (one for base in cls.__mro__ for one in vars(base).copy().items())
+    return frozenset(name for name, one in members if type_of(one).__name__ == "cached_property")
+
+
+def dict_of(owner: object) -> dict[str, Any]:
+    """Return the live ``__dict__`` of an object, or an empty dict if it has none."""
+    return vars(owner) if type_of(owner).__dictoffset__ else {}
+
+
+def attributes_of(owner: object) -> dict[str, Any]:
+    """Return the attributes of an instance or a class, with slots and without cached properties."""
+    cls = type_of(owner)
+    found = dict_of(owner).copy()
+    for name, slot in slots_of(cls).items():
+        with suppress(AttributeError):
+            found[name] = slot.__get__(owner)
+    for name in cached_properties(cls):
+        found.pop(name, None)
+    return found
+
+
+def entries_of(value: Any) -> dict[Any, Any]:
+    """Return the parts of a collection by position, of a mapping by key, or of a record by name."""
+    match kind_of(type_of(value)):
+        case "collection":
+            return dict(enumerate([*value]))
+        case "mapping":
+            return dict([*value.items()])
+        case _:
+            return attributes_of(value)
+
+
+def content_of(value: Any, outer: tuple[int, ...] = ()) -> Any:
+    """Return something that is equal for equal data, or ``RESOURCE``.
+
+    An empty container has the same content as None, because neither holds anything to lose.
+    """
+    cls = type_of(value)
+    kind = kind_of(cls)
+    if cls in PLAIN:
+        return None if value is None else (cls, value)
+    if kind == "resource":
+        return RESOURCE
+    if kind == "value":
+        with suppress(Exception):  # a conversion is the user's code
+            return encode_stored(value)
+        return RESOURCE
+    if id(value) in outer:
+        return outer.index(id(value))
+    outer = (*outer, id(value))
+    contents: list[Any] = []
+    for key, part in entries_of(value).items():
+        contents += (content_of(key, outer), content_of(part, outer))
+        if contents[-2] is RESOURCE or contents[-1] is RESOURCE:
+            return RESOURCE
+    return (cls, contents) if contents else None
+
+
+def containers_in(values: Iterable[object]) -> dict[int, Any]:
+    """Return the collections, mappings and records among some values and inside them, by id.
+
+    This runs after each change of a state, so the loops over its objects are all left to C.
+    """
+    found: dict[int, Any] = {}
+    level = [*values]
+    while level:
+        classes = [*map(type_of, level)]
+        wanted = {cls for cls in set(classes) if kind_of(cls) not in ("value", "resource")}
+        level = [*compress(level, map(wanted.__contains__, classes))]
+        new = dict(zip(map(id, level), level, strict=True))
+        for known in new.keys() & found.keys():
+            del new[known]
+        found.update(new)
+        level = gc.get_referents(*new.values())
+    return found

@@ -1,0 +1,395 @@
+"""Finds data that a durable server's callback has put where nothing saves it.
+
+These places are the attributes of ``self``, of the server's classes, and of the classes in its
+state. Each has a ``Picture``, which is brought up to date before a callback and compared after it.
+
+A change on ``self`` ends with the process, so refusing a call needs only a restart. A class
+outlives the process and is shared by all servers, so a change there is undone. Callbacks of several
+servers may run at once, and any of them may have made or seen that change. All of them are
+therefore told of it.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from otpy._system.thread_locks import RLock
+from otpy.distribution.codec import PLAIN
+from otpy.distribution.codec.layouts import LAYOUTS
+from otpy.horde._key.code_facts import definitions, names_in, passes_self_on
+from otpy.horde._key.constants import own_classes, program_variables
+from otpy.horde._key.contents import (
+    attributes_of,
+    containers_in,
+    has_public_methods,
+    is_of_library,
+    kind_of,
+)
+from otpy.horde._key.picture import Change, Picture
+from otpy.horde._key.saving import LOG
+from otpy.runtime.node import Node
+from otpy.runtime.signatures import annotations
+from otpy.terms.data_class import is_dataclass
+from otpy.terms.plain import class_name
+from otpy.terms.values import type_of
+
+QUICK_ITEMS = 64  # how many items of an object's attributes are compared for every message
+# The first runs of each callback on a node compare larger data too, until they have compared this
+# many items in all.
+THOROUGH_ITEMS = 50_000
+EXEMPT_CALLBACKS = ("__init__", "init", "handle_continue", "terminate")
+STORE_CALLBACKS = ("load_state", "save_state", "hand_off")
+ON_SELF = (
+    "Keep the data in the state. If it may be lost, as a cache may, name the attribute in the "
+    "class: transient = [{0!r}]"
+)
+ON_CLASS = (
+    "All servers of the node share that attribute, so the change is undone. Make it a field of the "
+    "state, as in `{0}: list = field(default_factory=list)`. If it is meant to be shared, "
+    "annotate it with ClassVar"
+)
+
+
+class Unsaved(NamedTuple):
+    """An attribute whose data has changed, such as ``self.coupon``, and what to write instead."""
+
+    place: str
+    callback: str
+    advice: str
+
+    def __str__(self) -> str:
+        return f"{self.place} has changed in {self.callback}, and is not saved. {self.advice}"
+
+
+class ClassWatch:
+    """Watches the attributes of one class for all servers of a node. Any thread may use it."""
+
+    def __init__(self, cls: type) -> None:
+        self.cls = cls
+        self.lock = RLock()
+        self.exempt = _shared_on_purpose(cls)
+        self.picture = self._new_picture(QUICK_ITEMS)
+        # The servers that are in a checked callback, with the attributes changed during it.
+        self.running: dict[DataGuard, list[str]] = {}
+        self.excused: dict[object, ServerClass] = {}  # the exempt callbacks that are running
+        self.is_locked = False  # spares each callback the lock while nothing changes
+
+    def _new_picture(self, limit: int) -> Picture:
+        def is_watched(name: str, value: object) -> bool:
+            is_method = hasattr(type_of(value), "__get__")
+            return not (is_method or name in self.exempt or _is_exempt(name))
+
+        return Picture(self.cls, is_watched, limit)
+
+    @contextmanager
+    def _locked(self) -> Generator[None]:
+        with self.lock:
+            self.is_locked = True
+            try:
+                yield
+            finally:
+                self.is_locked = False
+
+    def begin(self, guard: "DataGuard", limit: int) -> None:
+        """Note that a callback begins. What has changed while none was running is accepted."""
+        picture = self.picture
+        if not self.running and not (picture.is_current() and picture.fits(limit)):
+            with self._locked():
+                if not self.running:
+                    self.picture = self._new_picture(limit)
+        self.running[guard] = []
+        if self.is_locked:
+            with self.lock:  # do not show the callback a change that is being undone
+                self.running[guard].clear()
+
+    def end(self, guard: "DataGuard", state: object) -> list[str]:
+        """Note that a callback has ended; return the attributes that have changed meanwhile."""
+        if not self.picture.is_current():
+            with self._locked():
+                self._undo_changes(guard.server_class, state)
+        return self.running.pop(guard)
+
+    def _undo_changes(self, server_class: "ServerClass", state: object) -> None:
+        # Take the next picture first, so that it cannot hide a change that is made meanwhile.
+        following = self._new_picture(self.picture.limit)
+        changes = self.picture.changes()
+        names = {change.name for change in changes}
+        self.exempt |= {name for name in names if server_class.may_change(self.cls, name)}
+        names -= self.exempt
+        for other in self.excused.copy().values():
+            names -= other.exempt_names
+        if names and server_class.uses(self.cls, state):
+            for changed in self.running.copy().values():
+                changed += sorted(names.difference(changed))
+            for change in changes:
+                if change.name in names:
+                    self.picture.undo(change)
+        elif not names or len(self.running) == 1:  # else another server may have to answer for it
+            self.picture = following
+
+    def accept(self, server_class: "ServerClass", state: object) -> None:
+        """Accept what an exempt callback has changed, unless a checked one may have done it."""
+        if self.picture.is_current():
+            return
+        with self._locked():
+            # A class may keep a registry of live states, which change with every request.
+            parts = _parts_of(state)
+            attributes = attributes_of(self.cls)
+            for name in {change.name for change in self.picture.changes()} - self.exempt:
+                if not parts.keys().isdisjoint(containers_in([attributes.get(name)])):
+                    self.exempt.add(name)
+            following = self._new_picture(self.picture.limit)
+            names = {change.name for change in self.picture.changes()} - self.exempt
+            if not self.running or names <= server_class.exempt_names:
+                self.picture = following
+
+
+class ClassWatches(dict[type, ClassWatch]):
+    """A node's watches, by class."""
+
+    def __missing__(self, cls: type) -> ClassWatch:
+        return self.setdefault(cls, ClassWatch(cls))
+
+
+class ServerClass:
+    """What a node knows about one class of durable servers."""
+
+    def __init__(self, cls: type, node_watches: ClassWatches) -> None:
+        self.cls = cls
+        self.classes = own_classes(cls)
+        self.node_watches = node_watches
+        self.transient = _transient_names(cls)
+        self.has_hand_off = bool(definitions(cls, ["hand_off"]))
+        self.compared = Counter[str]()  # by callback, the items that thorough checks have compared
+        self.watches = tuple(node_watches[one] for one in self.classes)
+        self.layouts = 0  # how many of ``LAYOUTS`` have been examined; the codec only appends
+        # A class may enter a state in the very call that changes it, so watch it beforehand.
+        self._watch([one for one in program_variables(cls) if issubclass(type_of(one), type)])
+
+    def watch_new_classes(self) -> None:
+        """Watch the classes that the codec has met since the last call."""
+        classes = [*LAYOUTS.copy()]
+        self._watch(classes[self.layouts :])
+        self.layouts = len(classes)
+
+    def _watch(self, classes: list[Any]) -> None:
+        bases = {base for cls in classes if _may_be_in_state(cls) for base in cls.__mro__}
+        new = [self.node_watches[base] for base in bases if _has_shared_container(base)]
+        self.watches = tuple(dict.fromkeys([*self.watches, *new]))
+
+    @cached_property
+    def exempt_names(self) -> frozenset[str]:
+        """The attributes that the exempt callbacks may change."""
+        return names_in(self.cls, EXEMPT_CALLBACKS)
+
+    @cached_property
+    def _store_names(self) -> frozenset[str]:
+        return names_in(self.cls, STORE_CALLBACKS)
+
+    @cached_property
+    def is_handed_off(self) -> Callable[[str], bool]:
+        """Tells whether ``hand_off`` may read an attribute of ``self``, and so have it saved."""
+        if passes_self_on(self.cls, "hand_off"):
+            return lambda _: True
+        return names_in(self.cls, ["hand_off"]).__contains__
+
+    def may_change(self, owner: type, name: str) -> bool:
+        """Return whether an attribute of a class is transient, or is kept by ``save_state``."""
+        return name in self.transient or (owner in self.classes and name in self._store_names)
+
+    def uses(self, cls: type, state: object) -> bool:
+        """Return whether a class is that of the server, or of a part of its state."""
+        if cls in self.classes:
+            return True
+        return any(cls in one.__mro__ for one in {*map(type_of, _parts_of(state).values())})
+
+
+class ServerClasses(dict[type, ServerClass]):
+    """A node's classes of durable servers."""
+
+
+class DataGuard:
+    """Checks the callbacks of one server. Only the server's process calls the methods."""
+
+    __slots__ = (
+        "aliased",
+        "aliases",
+        "callback",
+        "exempt",
+        "picture",
+        "reported",
+        "server",
+        "server_class",
+        "state",
+        "watches",
+    )
+
+    def __init__(self, node: Node, server: object) -> None:
+        cls = type(server)
+        classes = node.own(ServerClasses)
+        if cls not in classes:
+            classes.setdefault(cls, ServerClass(cls, node.own(ClassWatches)))
+        self.server = server
+        self.server_class = classes[cls]
+        self.picture: Picture | None = None
+        self.exempt = self.server_class.transient  # the attributes of ``self`` that are not watched
+        # The attributes that lead into the state ``aliased``, so that their changes are saved.
+        self.aliases: frozenset[str] = frozenset()
+        self.aliased: object = None
+        self.reported: frozenset[str] = frozenset()  # the places that the log has named
+        self.callback: str | None = None  # the checked callback that is running
+        self.state: object = None  # the state with which that callback began
+        self.watches: tuple[ClassWatch, ...] = ()  # the watches that know of that callback
+
+    def _new_picture(self, limit: int) -> Picture:
+        skipped = self.exempt | self.aliases
+        return Picture(
+            self.server, lambda name, _: not (name in skipped or _is_exempt(name)), limit
+        )
+
+    def begin(self, callback: str, state: object) -> None:
+        """Note that a checked callback begins. ``end`` must follow."""
+        server_class = self.server_class
+        if server_class.layouts != len(LAYOUTS):
+            server_class.watch_new_classes()
+        is_thorough = server_class.compared[callback] < THOROUGH_ITEMS
+        limit = THOROUGH_ITEMS if is_thorough else QUICK_ITEMS
+        picture = self.picture
+        if self.aliases and state is not self.aliased:
+            self.aliases = frozenset()
+            picture = None
+        if picture is not None and not picture.is_current():
+            # A thread, an asyncio task or ``save_state`` maintains these attributes, and may just
+            # as well change them during a callback.
+            self.exempt |= {change.name for change in picture.changes(state)}
+            picture = None
+        if picture is None or not picture.fits(limit):
+            picture = self.picture = self._new_picture(limit)
+        self.callback = callback
+        self.state = state
+        self.watches = server_class.watches
+        for watch in self.watches:
+            watch.begin(self, limit)
+        if is_thorough:
+            pictures = picture, *(watch.picture for watch in self.watches)
+            sizes = (THOROUGH_ITEMS if one.large else one.size for one in pictures)
+            server_class.compared[callback] += max(sum(sizes), QUICK_ITEMS)
+
+    def end(self, state: object) -> list[Unsaved]:
+        """Note that the checked callback has ended, if one was running; return its mistakes."""
+        callback, picture = self.callback, self.picture
+        if callback is None or picture is None:
+            return []
+        self.callback = None
+        found: list[Unsaved] = []
+        for watch in self.watches:
+            if (names := watch.end(self, state)) and self.server_class.uses(watch.cls, state):
+                owner = class_name(watch.cls)
+                found += [
+                    Unsaved(f"{owner}.{name}", callback, ON_CLASS.format(name)) for name in names
+                ]
+        if not picture.is_current():
+            names = [x.name for x in picture.changes(state) if self._is_lost(x, picture, state)]
+            found += [Unsaved(f"self.{name}", callback, ON_SELF.format(name)) for name in names]
+            self.picture = self._new_picture(picture.limit)
+        if found:
+            self.server_class.compared[callback] = 0  # a retry must not get a less thorough check
+        self.state = None
+        return found
+
+    def _is_lost(self, change: Change, picture: Picture, state: object) -> bool:
+        """Return whether a change on ``self`` is lost; otherwise stop watching its attribute."""
+        name, container = change
+        if name in self.exempt or name in self.aliases:
+            return False
+        if container is not None and id(container) in _parts_of(state, self.state):
+            self.aliases |= {name}
+            self.aliased = state if id(container) in _parts_of(state) else self.state
+            return False
+        is_saved = self.server_class.has_hand_off and self.server_class.is_handed_off(name)
+        if is_saved or (container is not None and self._is_shared(picture.attributes[name])):
+            self.exempt |= {name}
+            return False
+        return True
+
+    def _is_shared(self, value: object) -> bool:
+        """Return whether a value is also a global variable or an attribute of a class."""
+        modules = [one for name, one in sys.modules.copy().items() if not is_of_library(name)]
+        variables = [x for one in modules for x in getattr(one, "__dict__", {}).copy().values()]
+        return id(value) in map(id, [*variables, *program_variables(type(self.server))])
+
+    def report(self, found: list[Unsaved], title: str) -> None:
+        """Log the mistakes of a message that cannot be refused, each once for this process."""
+        for one in found:
+            if one.place not in self.reported:
+                self.reported |= {one.place}
+                LOG.error("%s loses data: %s", title, one)
+
+    @contextmanager
+    def exempting(self, state: Callable[[], object]) -> Generator[None]:
+        """Accept the changes of a callback such as ``init``. ``state`` returns the latest state."""
+        token = object()
+        watches = self.server_class.watches
+        for watch in watches:
+            watch.excused[token] = self.server_class
+        try:
+            yield
+        finally:
+            self.picture = None
+            for watch in watches:
+                watch.accept(self.server_class, state())
+                del watch.excused[token]
+
+
+def _parts_of(*states: object) -> dict[int, Any]:
+    """Return the containers in states. With ``save_state``, a state may be of any class."""
+    objects = [state for state in states if type_of(state) not in PLAIN]
+    attributes = [one for state in objects for one in attributes_of(state).values()]
+    return containers_in([*objects, *attributes]) | {id(state): state for state in objects}
+
+
+def _is_exempt(name: str) -> bool:
+    return name.isupper() or name.startswith(("__", "_otpy_"))
+
+
+def _transient_names(cls: type) -> frozenset[str]:
+    """Return the names that a class and its bases list in ``transient`` or mark as ``ClassVar``."""
+    found = {"transient"}
+    for base in own_classes(cls):
+        listed: Any = vars(base).get("transient")
+        names = [listed] if isinstance(listed, str) else listed
+        if kind_of(type_of(names)) == "collection":
+            found |= {*names, *(f"_{base.__name__.lstrip('_')}{name}" for name in names)}
+    return frozenset(found | _shared_on_purpose(cls))
+
+
+def _shared_on_purpose(cls: type) -> set[str]:
+    found = set[str]()
+    for base in cls.__mro__:
+        with suppress(Exception):  # built-in classes have no annotations
+            found |= {name for name, hint in annotations(base).items() if "ClassVar" in str(hint)}
+    return found
+
+
+def _may_be_in_state(cls: type) -> bool:
+    marks = ("__attrs_attrs__", "__struct_fields__")
+    is_data_class = is_dataclass(cls) or any(hasattr(cls, mark) for mark in marks)
+    return is_data_class and not cls.__module__.startswith("otpy.")
+
+
+def _has_shared_container(cls: type) -> bool:
+    """Return whether a class has an attribute like ``items = []``, which looks like a field."""
+    names = [
+        name
+        for name, value in vars(cls).copy().items()
+        if not _is_exempt(name) and _is_mutable_data(type_of(value))
+    ]
+    return bool(names) and not _shared_on_purpose(cls).issuperset(names)
+
+
+def _is_mutable_data(cls: type) -> bool:
+    is_container = kind_of(cls) not in ("value", "resource") and not has_public_methods(cls)
+    return is_container and not (issubclass(cls, (tuple, frozenset)) or hasattr(cls, "__get__"))
