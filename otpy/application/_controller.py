@@ -12,6 +12,7 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy.application._spec import Application, ApplicationSpec, Tables
+from otpy.behaviours._ends.servers import Unsupervised
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply, Stop
 from otpy.gen_server import reply
@@ -507,6 +508,7 @@ def controller() -> str:
         with tables.lock:
             hooked, tables.hooked = tables.hooked, True
         if not hooked:
+            node.own(Unsupervised).add(node)
             node.before_stop(lambda _, seconds: stop_all(node, seconds))
         try:
             gen_server.start(Controller, tables, name=NAME)

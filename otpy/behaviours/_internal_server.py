@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Any, ClassVar, TypeVar
 
+from otpy.behaviours._ends.servers import await_casts_of_script
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours.results import NoReply
@@ -43,15 +44,24 @@ class InternalServer(GenServer[S], NotesStop, kernel=True):
     _otpy_pool_size: int | None = None  # the number of its children that share the cores
     is_stopping = False  # True while a supervisor stops all its children, because it ends
     _plain_starter: str | None = None  # the plain thread or task that has started a supervisor
+    _belongs_to_script = False  # True for a supervisor whose starter is not a process of its own
 
     def _otpy_attach(self, proc: Process, arg: Any) -> None:
         if self.supervises:
             self._plain_starter = plain_starter()
+            starter = current()
+            self._belongs_to_script = starter.fn is None and starter.server is None
 
     def _otpy_parent_has_returned(self, proc: Process) -> None:
         loop: Any = proc.server
+        if self._belongs_to_script:
+            await_casts_of_script(proc)
         if self._plain_starter is not None:
             note_returned_starter(proc.node, self._described(proc, loop.state), self._plain_starter)
+
+    def _otpy_held_casts(self) -> int:
+        """Return how many casts have left a supervisor's mailbox unfinished, as in a pool."""
+        return 0
 
     def _described(self, proc: Process, state: S) -> str:
         """Return the name of a supervisor, or else its first children. A pid would say nothing."""

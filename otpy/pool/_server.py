@@ -145,6 +145,10 @@ class Pool(InternalServer[Dispatcher], green=False):
             return Stop(error.reason)
         return Ok(self.dispatcher)
 
+    def _otpy_held_casts(self) -> int:
+        jobs = [*self.dispatcher.waiting.copy(), *self.dispatcher.busy.copy().values()]
+        return sum(job.from_ is None for job in jobs)
+
     def children(self, state: Dispatcher, /) -> Iterable[Child]:
         return [worker.child for worker in self.workers]
 

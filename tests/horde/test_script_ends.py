@@ -92,18 +92,31 @@ def test_save_state_runs_but_terminate_does_not(run):
     assert (ended.stdout, ended.stderr) == ("saved 1\n", "")
 
 
-def test_neither_ticks_nor_keys_without_a_store_hold_up_the_end(run):
+def test_ticks_do_not_hold_up_the_end(run):
     source = """
 class Ticking(Count, every=0.001):
     def handle_tick(self, count):
         return NoReply(count + 1)
 
-supervisor.start_link([*tree(), horde.child_spec(name="memory")])
+start()
 horde.call("h", (Ticking, 0), None)
-horde.cast("memory", (Count, 0), "hang")
-horde.cast("memory", (Count, 0), "hang")
 """
     assert "lost" not in run(source).stderr
+
+
+def test_keys_without_a_store_finish_their_casts(run):
+    source = """
+class Loud(Count):
+    def handle_cast(self, request, count):
+        time.sleep(0.05)
+        print(self.key)
+        return super().handle_cast(request, count)
+
+supervisor.start_link(tree(store=None))
+cast(Loud)
+"""
+    ended = run(source)
+    assert (ended.stdout, ended.stderr) == ("2\n1\n0\n", "")
 
 
 def test_each_kind_of_loss_is_named_once(run):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from otpy import gen_server, process
 from otpy.behaviours._causes import pass_on_failed_start, taken_cause
+from otpy.behaviours._ends.servers import Unsupervised
 from otpy.behaviours._internal_server import own_server, supervises
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._machines.supervision import (
@@ -729,6 +730,7 @@ class Trees:
     def hook(self, node: Node) -> None:
         """Have ``stop_trees`` called when the node stops. Calling this again does nothing."""
         if self._hooked.acquire(blocking=False):
+            node.own(Unsupervised).add(node)
             node.before_stop(lambda _, seconds: stop_trees(node, seconds))
 
 

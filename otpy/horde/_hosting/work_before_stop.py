@@ -9,9 +9,9 @@ from functools import partial
 from itertools import islice
 from math import inf
 
+from otpy.behaviours._ends.program import EXIT_TIME
 from otpy.horde._hosting.key_move import SLOW_SAVE
 from otpy.horde._hosting.unfinished import (
-    EXIT_TIME,
     POLL_INTERVAL,
     UnfinishedCasts,
     is_stored_here,
