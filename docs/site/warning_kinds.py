@@ -224,16 +224,6 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="Remove `read_only=True`, or make the change in another request.",
     ),
-    "key_of_two_types": Kind(
-        loggers=("otpy.horde",),
-        quote="These are two servers, each with a state of its own",
-        cause=(
-            'The keys `7` and `"7"`, or a UUID and its string, run on one node as two servers of '
-            "one class, each with its own state. otpy notices this only if both run on the same "
-            "node at the same time."
-        ),
-        remedy="Convert an id that comes from a URL or from JSON before you use it as a key.",
-    ),
     "never_idle_server": Kind(
         loggers=("otpy.gen_server",),
         quote="Timers keep a server of the class",
@@ -292,42 +282,6 @@ WARNINGS: dict[str, Kind] = {
             "you can instead give it a `DatabaseStore` for the model's database."
         ),
     ),
-    "rows_of_unknown_class": Kind(
-        loggers=("otpy.supervisor",),
-        quote="but none of its nodes has that class",
-        cause="The horde's table has saved states of a class that none of its nodes has loaded.",
-        remedy=(
-            "If you have renamed or moved the class, declare its old name with `@formerly`, or its "
-            "servers begin again with new states. Otherwise import the class when the program "
-            "starts."
-        ),
-    ),
-    "rows_shared_with_another_script": Kind(
-        loggers=("otpy.supervisor",),
-        quote="that a script with another file name has saved",
-        cause=(
-            "A class in your main script uses states that a script with another file name has "
-            "saved."
-        ),
-        remedy=(
-            "If you have only renamed the script, you need not act. If the other script is a "
-            "different program, give the two hordes different names. The servers of the horde that "
-            "you rename then begin with new states."
-        ),
-    ),
-    "rows_under_two_names": Kind(
-        loggers=("otpy.supervisor",),
-        quote="because the file was run in two ways",
-        cause=(
-            "A file has run in two ways, such as a script and a module, and has saved the same "
-            "keys under two names of its class. The program uses the rows with the first name in "
-            "the message."
-        ),
-        remedy=(
-            "Compare the two states before you delete either row from the table `otpy_keys`, "
-            "because changes that were saved only in that row are then lost."
-        ),
-    ),
     "slow_saves": Kind(
         loggers=("otpy.gen_server",),
         quote="gets calls faster than it can save their changes",
@@ -382,18 +336,6 @@ WARNINGS: dict[str, Kind] = {
         remedy=(
             "Run `otpy tasks` to list the failed tasks, and look in the database's log for the "
             "reason why the query fails."
-        ),
-    ),
-    "unused_rows_of_another_script": Kind(
-        loggers=("otpy.supervisor",),
-        quote="which may belong to another script",
-        cause=(
-            "The horde's table has states of a class with the same name that another script may "
-            "have saved, so your class does not use them."
-        ),
-        remedy=(
-            "If the states belong to your class, add the `@formerly` line from the message. Do not "
-            "add it otherwise, because the two scripts would overwrite each other's states."
         ),
     ),
     "unverified_horde_database": Kind(

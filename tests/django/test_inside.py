@@ -68,7 +68,9 @@ def test_keys_are_stored_in_a_test_database_in_memory(project):
 def test_outside_tests_keys_are_stored_in_the_real_database(project, kind):
     billing = project(kind)
     billing.run("manage.py", "shell", "-c", "import probe_tree; probe_tree.count_in_a_new_horde()")
-    assert list(billing.sql("SELECT horde, key_text FROM otpy_keys")) == [("counters", "ann")]
+    assert list(billing.sql("SELECT horde, key_text FROM otpy_keys WHERE tag <> 'admitted'")) == [
+        ("counters", "ann")
+    ]
 
 
 @pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=LONG)])
@@ -93,4 +95,6 @@ def test_production_works_with_a_django_that_lacks_the_private_names(project):
     billing.run("manage.py", "shell", "--settings", "probe_settings", "-c", program)
     entries = billing.sql("SELECT name FROM otpy_cron_entry ORDER BY name")
     assert entries == [("@stored in a transaction",), ("@stored outside",)]
-    assert billing.sql("SELECT horde, key_text FROM otpy_keys") == [("counters", "ann")]
+    assert billing.sql("SELECT horde, key_text FROM otpy_keys WHERE tag <> 'admitted'") == [
+        ("counters", "ann")
+    ]

@@ -64,7 +64,8 @@ def stored(shop):
     """Return the saved state of each key, by the key's text."""
     if hasattr(shop.cls, "save_state"):
         return {str(key): row[0] for key, row in Store.rows.items()}
-    return {key: decode(data) for key, data in sql(shop, "SELECT key_text, state FROM otpy_keys")}
+    rows = sql(shop, "SELECT key_text, state FROM otpy_keys WHERE horde = 'carts'")
+    return {key: decode(data) for key, data in rows}
 
 
 class Quitter(GenServer, green=True):

@@ -1,8 +1,6 @@
 """Advice says what it costs. Each test follows a message's advice, and looks at the saved data."""
 
 import re
-import sqlite3
-from contextlib import closing
 
 import pytest
 
@@ -82,22 +80,19 @@ def test_the_advice_to_remove_a_field_says_that_its_data_is_lost(add):
 
 
 def test_the_advice_to_rename_a_horde_says_that_its_keys_begin_again(add):
-    _, log = add("milk", file="other.py")
-    assert "the servers of the horde that you rename begin again with new states" in log
+    advice, _ = add("milk", file="other.py")
+    assert "another name, under which its servers begin with new states" in advice
     assert add("jam", SHOP.replace('"carts"', '"others"'), "other.py") == ("['jam']", "")
 
 
-def test_the_first_advice_for_the_rows_of_a_renamed_class_keeps_them(add, tmp_path):
+def test_the_first_advice_for_a_renamed_class_keeps_its_rows(add):
     renamed = SHOP.replace("Cart", "Basket")
-    of_bob = renamed.replace('"ann"', '"bob"')
-    _, log = add("milk", of_bob)
-    first = re.search(r'@formerly\(".*?"\)', log).group()
-    assert re.search(r"@formerly.* If you delete its rows .* lost for good", log)
-    as_advised = renamed.replace("class Basket", f"{first}\nclass Basket")
-    assert add("jam", as_advised)[0] == "['tea', 'jam']"
-    with closing(sqlite3.connect(tmp_path / "shop.db")) as database, database:
-        database.execute("DELETE FROM otpy_keys")
-    assert add("jam", as_advised)[0] == "['jam']"
+    advice, _ = add("milk", renamed)
+    assert re.search(r"renamed or moved.*@formerly.*If it is a new class.*@formerly", advice)
+    for line, items in zip(
+        re.findall(r'@formerly\(".*?"\)', advice), ["['tea', 'jam']", "['jam']"], strict=True
+    ):
+        assert add("jam", renamed.replace("class Basket", f"{line}\nclass Basket"))[0] == items
 
 
 def test_the_first_advice_for_a_field_that_has_lost_its_annotation_keeps_its_data(add):

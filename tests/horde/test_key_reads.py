@@ -178,7 +178,7 @@ def test_a_returned_state_and_a_continuation_are_saved(production, cls, interval
 def test_an_alarm_and_a_deletion_are_saved_before_the_reply(production):
     s = production()
     s.call(A, Notes.sneak("alarm"))
-    assert sql(s, "SELECT alarm IS NOT NULL FROM otpy_keys") == [(1,)]
+    assert sql(s, "SELECT alarm IS NOT NULL FROM otpy_keys WHERE horde = 'carts'") == [(1,)]
     s.call(A, Notes.sneak("delete"))
     assert stored(s) == {}
 

@@ -51,7 +51,7 @@ def test_an_alarm_or_a_delete_of_a_task_reaches_the_table(shop, interval, errand
     s.call(A, 1)
     s.begin(A, (errand,))
     s.sim.let_pass(2.0)
-    assert sql(s, "SELECT alarm IS NOT NULL FROM otpy_keys") == rows
+    assert sql(s, "SELECT alarm IS NOT NULL FROM otpy_keys WHERE horde = 'carts'") == rows
 
 
 def test_a_task_does_not_confirm_a_change_that_misses_the_last_save(shop):

@@ -31,7 +31,8 @@ class Database(Twin):
         return super().write(changes)
 
     def rows(self):
-        return sorted(key for (key,) in Twin.ask(self, "SELECT key_text FROM otpy_keys"))
+        rows = Twin.ask(self, "SELECT key_text FROM otpy_keys WHERE horde = 'carts'")
+        return sorted(key for (key,) in rows)
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import otpy
 from otpy import GenServer, horde
 from otpy.horde._routing.key_values import identity
-from otpy.horde._storage import archive, browsing, refresh, task_rows
+from otpy.horde._storage import archive, browsing, class_notes, refresh, task_rows
 from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.row_body import Body, packed
@@ -113,6 +113,8 @@ def operations(table):
         "first keys": lambda: table.keys(Cart, None, PAGE),
         "further keys": lambda: table.keys(Cart, middle, PAGE),
         "proofs": lambda: remove_leftovers(table, NOW),
+        "note a class": lambda: class_notes.add(table, "shop:Cart", ["shop:Order"]),
+        "find notes": lambda: class_notes.find(table, ["shop:Cart", "shop:Order"]),
         "find receipts": lambda: archive.find(table, [(of(0), ["1", "missing"])]),
         "add receipts": lambda: archive.add(table, [(of(0), {"1": done, "new": done})]),
         "renew receipts": lambda: archive.renew(table, NOW, receipts[:2], receipts[2:]),

@@ -40,7 +40,7 @@ def tell(s, *values, key="ann", to="bob", **options):
 
 
 def archived(s):
-    return sql(s, "SELECT count(*) FROM otpy_keys WHERE horde != 'carts'")[0][0]
+    return sql(s, "SELECT count(*) FROM otpy_keys WHERE horde LIKE 'receipts of %'")[0][0]
 
 
 def skip(s, seconds):

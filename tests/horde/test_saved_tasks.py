@@ -72,7 +72,8 @@ def test_a_task_runs_beside_its_key_and_leaves_a_plain_row(workshop, caplog, cls
     assert s.call(A, Worker.note("meanwhile"), timeout=0.5) == 1
     assert s.after(5) == ["meanwhile", "paid"]
     assert World.attempts == [(id_, "paid")]
-    rows = sql(s, "SELECT state, alarm, horde_id = substr(id, 1, 16) FROM otpy_keys")
+    columns = "state, alarm, horde_id = substr(id, 1, 16)"
+    rows = sql(s, f"SELECT {columns} FROM otpy_keys WHERE horde = 'carts'")
     assert rows == [(encode_stored(["meanwhile", "paid"]), None, 1)]
     assert errors(caplog) == []
 

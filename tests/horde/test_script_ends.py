@@ -83,7 +83,7 @@ def run(tmp_path):
 def test_a_chain_of_casts_is_saved(run, tmp_path, end):
     assert run(ENDS[end]).stderr == ""
     with closing(sqlite3.connect(tmp_path / "keys.db")) as database:
-        rows = database.execute("SELECT state FROM otpy_keys").fetchall()
+        rows = database.execute("SELECT state FROM otpy_keys WHERE tag <> 'admitted'").fetchall()
     assert [decode(state) for (state,) in rows] == [1, 1, 1]
 
 

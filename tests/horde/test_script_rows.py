@@ -1,18 +1,19 @@
-"""A file finds its stored keys however it is run, and a program reports rows that nothing uses."""
+"""A file finds its stored keys however it is run, and is refused those of another script."""
 
-import sqlite3
-import subprocess
-from contextlib import ExitStack, closing
+import re
+from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
-from tests.helpers import programs
-from tests.horde.scripts import options_in, run_script
+from tests.horde.key_tables import Database, only
+from tests.horde.key_tables import db as db
+from tests.horde.scripts import run_script
 
 CART = """
 import enum, multiprocessing, subprocess, sys, threading
 from dataclasses import dataclass, field
-from otpy import GenServer, Ok, Reply, formerly, horde, supervisor
+from otpy import GenServer, Ok, Reply, OtpyError, formerly, horde, supervisor
 
 RUNG = threading.Event()
 
@@ -60,22 +61,17 @@ def states():
     return " ".join(sorted(f"{one.key}{len(one.state.items)}" for one in found))
 
 def main():
-    supervisor.start_link([horde.child_spec(name="carts", store="sqlite:///shop.db")])
-    print(eval(sys.argv[-1]))
+    supervisor.start_link([horde.child_spec(name="carts", store=open("store").read())])
+    try:
+        print(eval(sys.argv[-1]))
+    except OtpyError as error:
+        print("refused:", error)
 
 if __name__ == "__main__":
     if "spawn" in sys.argv:
         multiprocessing.get_context("spawn").Process(target=main).start()
     else:
         main()
-"""
-NODE = """
-import {module}
-from otpy import horde, start_node, supervisor
-
-with start_node("{name}@127.0.0.1", directory="nodes", cookie="a cookie for two nodes").attached():
-    supervisor.start_link([horde.child_spec(name="carts", store="sqlite:///shop.db")])
-    input("started\\n")
 """
 SCRIPT = ("cart.py",)
 MODULE = ("-m", "cart")
@@ -87,8 +83,10 @@ def imported(module):
 
 
 class Project:
-    def __init__(self, folder):
+    def __init__(self, folder, db):
         self.folder = folder
+        self.sql = db.sql
+        self.write("store", f"sqlite:///{db.url}" if db.kind == "sqlite" else db.url)
         self.write("cart.py")
 
     def write(self, name, text=CART):
@@ -97,28 +95,41 @@ class Project:
 
     def run(self, way, expression="add()", warns="", forked=True):
         done = run_script(self.folder, *way, expression, forked=forked)
-        assert len(done.stderr.splitlines()) == bool(warns), done.stderr
+        log = [line for line in done.stderr.splitlines() if "fsync = off" not in line]
+        assert len(log) == bool(warns), done.stderr
         assert warns in done.stderr
         return done.stdout.strip()
 
-    def sql(self, statement):
-        with closing(sqlite3.connect(self.folder / "shop.db")) as database, database:
-            return database.execute(statement).fetchall()
+    def refusal(self, way, expression="add()"):
+        """Return the error of an expression, which must not have written anything."""
+        rows = self.sql("SELECT id, tag FROM otpy_keys ORDER BY id")
+        printed = run_script(self.folder, *way, expression).stdout
+        assert printed.startswith("refused:")
+        assert self.sql("SELECT id, tag FROM otpy_keys ORDER BY id") == rows
+        return printed
+
+    def follow(self, advice, file, source=CART, cls="Cart"):
+        line = re.search(r"@formerly\(.*?\)", advice)[0]
+        self.write(file, source.replace(f"class {cls}(", f"{line}\nclass {cls}("))
+
+    def ids(self):
+        return self.sql("SELECT id FROM otpy_keys WHERE horde = 'carts'")
 
 
 @pytest.fixture
 def project(tmp_path):
-    return Project(tmp_path)
+    with ExitStack() as stack:
+        yield Project(tmp_path, Database(SimpleNamespace(param="sqlite"), tmp_path, stack))
 
 
 @pytest.mark.parametrize("first", [SCRIPT, MODULE, SPAWNED], ids=" ".join)
 def test_all_ways_share_one_row(project, first):
     """How Python runs the file matters here, so each run has a new interpreter."""
     project.run(first, forked=False)
-    ids = project.sql("SELECT id FROM otpy_keys")
+    ids = project.ids()
     ways = [imported("cart"), SCRIPT, MODULE, SPAWNED, SCRIPT]
     assert [project.run(way, forked=False) for way in ways] == [*"23456"]
-    assert project.sql("SELECT id FROM otpy_keys") == ids
+    assert project.ids() == ids
 
 
 @pytest.mark.parametrize(
@@ -141,15 +152,13 @@ def test_alarms_listings_and_deletions_follow_the_row(project, first, second):
     assert project.run(second, "[*map(add, 'fgh')] and users()") == "abcdefgh"
     project.sql("UPDATE otpy_keys SET state = x'c1' WHERE key_text = 'b'")
     assert project.run(second, "users(deletes=True)", warns="cannot be read") == "abcdefgh"
-    assert project.sql("SELECT id FROM otpy_keys") == []
+    assert project.ids() == []
 
 
-def test_stored_states_has_each_key_once_with_the_state_that_it_would_load(project):
+def test_stored_states_has_each_key_once(project):
     project.run(SCRIPT, "[*map(add, 'aab')]")
-    project.sql("UPDATE otpy_keys SET tag = substr(tag, 1, 32) WHERE key_text = 'a'")
-    assert project.run(imported("cart"), "states()", warns="another script") == "b1"
-    assert project.run(MODULE, "[*map(add, 'ac')] and states()", warns="another") == "a1 b1 c1"
-    assert project.run(SCRIPT, "states()", warns="both") == "a2 b1 c1"
+    assert project.run(MODULE, "[*map(add, 'ac')] and states()") == "a3 b1 c1"
+    assert project.run(SCRIPT, "states()") == "a3 b1 c1"
 
 
 def test_a_running_key_finds_the_first_row_that_a_script_saves(project):
@@ -158,61 +167,71 @@ def test_a_running_key_finds_the_first_row_that_a_script_saves(project):
     assert project.run(MODULE, expression, warns="outside this cluster") == "(0, 1, 2)"
 
 
-def test_the_row_of_another_script_is_left_alone(project):
+@only("sqlite", "postgres", "mariadb")
+@pytest.mark.parametrize("way", [("shop.py",), imported("shop")], ids=["script", "imported"])
+def test_a_renamed_script_is_told_its_declaration(tmp_path, db, way):
+    project = Project(tmp_path, db)
+    project.run(SCRIPT)
+    (tmp_path / "cart.py").rename(tmp_path / "shop.py")
+    project.follow(project.refusal(way), "shop.py")
+    assert project.run(way) == "2"
+
+
+@pytest.mark.parametrize("way", [("other.py",), ("-m", "other")], ids=" ".join)
+def test_another_script_is_refused_until_it_has_its_own_horde(project, way):
+    project.run(SCRIPT)
     project.write("other.py")
-    project.run(("other.py",))
-    assert project.run(MODULE, "users(), add()", warns="another script") == "('', 1)"
-    assert project.run(("other.py",)) == "2"
+    for expression in ("add('bob')", "users()", "horde.delete('carts', (Cart, 'ann'))"):
+        assert "give this program's horde another name" in project.refusal(way, expression)
+    project.write("other.py", CART.replace('"carts"', '"others"'))
+    assert [project.run(way), project.run(SCRIPT)] == ["1", "2"]
 
 
-def test_a_row_without_a_mark_needs_a_declaration(project):
+def test_a_script_with_rows_of_its_own_is_refused_a_single_row_of_another(project):
+    project.run(SCRIPT, "[*map(add, 'ab')]")
+    [(last, id_)] = project.sql(
+        "SELECT key_text, id FROM otpy_keys WHERE horde = 'carts' ORDER BY id DESC LIMIT 1"
+    )
+    project.sql(f"UPDATE otpy_keys SET tag = substr(tag, 1, 32) || '-0badf00d-' WHERE id = '{id_}'")
+    assert project.run(SCRIPT, "add('c')") == "1"
+    project.follow(project.refusal(SCRIPT, f"add('{last}')"), "cart.py")
+    assert project.run(SCRIPT, f"add('{last}')") == "2"
+
+
+def test_a_row_without_a_mark_needs_a_declaration_outside_a_script(project):
     project.run(SCRIPT)
     project.sql("UPDATE otpy_keys SET tag = substr(tag, 1, 32)")
-    assert project.run(imported("cart"), "users()", warns='@formerly("__main__:Cart")') == ""
-    project.write("cart.py", CART.replace("class Cart", '@formerly("__main__:Cart")\nclass Cart'))
+    assert project.run(SCRIPT, "add(alarm='count')") == "1"
+    project.follow(project.refusal(imported("cart")), "cart.py")
     assert project.run(imported("cart")) == "2"
 
 
-def test_of_two_rows_the_own_one_counts_and_both_are_deleted(project):
-    project.run(SCRIPT, "add(), add()")
-    project.sql("UPDATE otpy_keys SET tag = substr(tag, 1, 32)")
-    assert project.run(MODULE, warns="another script") == "1"
-    assert project.run(SCRIPT, "add(), users(deletes=True)", warns="both") == "(3, 'ann')"
-    assert project.sql("SELECT id FROM otpy_keys") == []
+def test_a_key_with_two_rows_is_refused_and_both_are_deleted(project):
+    project.run(SCRIPT)
+    project.sql("CREATE TABLE copied AS SELECT * FROM otpy_keys", "DELETE FROM otpy_keys")
+    project.run(MODULE)
+    project.sql("INSERT OR IGNORE INTO otpy_keys SELECT * FROM copied")
+    for way in (SCRIPT, MODULE):
+        assert "saved more than once" in project.refusal(way)
+    assert project.run(SCRIPT, "users(deletes=True)", warns="more than once") == "ann"
+    assert project.ids() == []
 
 
 @pytest.mark.parametrize("way", [SCRIPT, imported("cart")], ids=["script", "imported"])
-def test_a_renamed_class_is_reported_until_it_is_declared(project, way):
+def test_a_renamed_class_is_refused_until_it_is_declared(project, way):
     project.run(way)
     source = CART.replace("Cart", "Basket")
     project.write("cart.py", source)
-    project.run(way, "add('bob')", warns=':Cart") above')
-    project.sql("DELETE FROM otpy_keys WHERE key_text = 'bob'")
-    project.write("cart.py", source.replace("class Basket", '@formerly("Cart")\nclass Basket'))
+    project.follow(project.refusal(way, "add('bob')"), "cart.py", source, "Basket")
     assert [project.run(one) for one in (MODULE, SCRIPT)] == ["2", "3"]
 
 
-def test_a_module_that_could_be_imported_is_not_reported(project):
+def test_two_scripts_with_different_classes_share_a_horde(project):
     project.write("lists.py", CART.replace("Cart", "List"))
-    project.run(imported("cart"))
-    project.run(imported("lists"), "add(), __import__('cart')")
-    assert project.run(imported("cart")) == "2"
-    (project.folder / "lists.py").unlink()
-    assert project.run(imported("cart"), warns="lists.List") == "3"
+    assert [project.run(way) for way in (SCRIPT, ("lists.py",), SCRIPT)] == [*"112"]
 
 
-def test_a_class_that_only_another_node_has_is_not_reported(project):
-    for name in ("elsewhere", "gone"):
-        project.write(f"{name}.py")
-    project.run(imported("elsewhere"))
-    project.run(imported("gone"), "add(), __import__('elsewhere')")
-    (project.folder / "gone.py").unlink()
-    with ExitStack() as stack:
-        for name, module in (("a", "elsewhere"), ("b", "os")):
-            command = [programs.PYTHON, "-c", NODE.format(name=name, module=module)]
-            pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-            options = options_in(project.folder) | pipes
-            node = stack.enter_context(programs.running(command, **options))
-            node.stdout.readline()
-        (project.folder / "elsewhere.py").unlink()
-        assert "gone.Cart" in next(line for line in node.stderr if "formerly" in line)
+def test_a_script_and_a_module_that_it_imports_each_have_a_class_of_one_name(project):
+    project.write("other.py")
+    add = "horde.call('carts', (__import__('other').Cart, 'ann'), None)"
+    assert project.run(SCRIPT, f"add(), add(), {add}") == "(1, 2, 1)"

@@ -148,7 +148,8 @@ class AlarmedCart(Cart):
 
 def stored_items_and_alarms_outlast_every_fault(sim):
     def check_alarms():
-        states = [decode(x) for (x,) in twin_of(sim.sched).ask("SELECT state FROM otpy_keys")]
+        rows = twin_of(sim.sched).ask("SELECT state FROM otpy_keys WHERE horde = 'carts'")
+        states = [decode(x) for (x,) in rows]
         assert {len(state["items"]) - state["seen"] for state in states} == {0}
 
     saved_items_outlast_every_fault(sim, AlarmedCart, check_alarms)

@@ -65,10 +65,8 @@ def formerly(
     factories must be deterministic. A class in a key is written under its oldest name, and its
     flags must keep their bits.
 
-    If you declare the former name of a durable server's class only in a later deploy, the old
-    states come back, but the changes that were made in between are hidden. If the class has a
-    ``horde.Row``, those changes have also overwritten rows in your table, so run
-    ``horde.refresh_rows``.
+    A durable server's class may also declare its present name. That tells a horde that the class is
+    new, and does not replace a removed class whose states are still saved.
 
     In Raft, and in the hand-off or specification of a horde's child, an older reader accepts an
     unknown field only if it has its default. That default must be certain to be always the same,

@@ -86,10 +86,11 @@ def call(
 
     **Keys.** A key is a str, an int, bytes, a UUID, None, or a tuple of these. As in a dict, equal
     values are the same key, so ``7`` and ``"7"`` are different, and so are a UUID and its string.
-    otpy warns you if both run on one node. For a string or integer enum, one of Django's choices
-    or a named tuple, ``init`` gets the plain value. For ``True`` or ``1.0`` it gets 1. The class's
-    module and name are part of a server's identity, even without a store, so rename or move the
-    class only with ``formerly``.
+    Since they usually mean the same thing, a horde with ``store=`` refuses to start a new server
+    for one of them if the other has a saved state. This also holds for the parts of a tuple. For a
+    string or integer enum, one of Django's choices or a named tuple, ``init`` gets the plain value.
+    For ``True`` or ``1.0`` it gets 1. The class's module and name are part of a server's identity,
+    even without a store, so rename or move the class only with ``formerly``.
 
     **Order.** The calls and casts of one sender arrive in order, even during a move. No request is
     handled twice, because otpy sends it again only if no process can have handled it. A durable

@@ -440,6 +440,10 @@ class DurableLoop(KeyLoop):
         except StoreError:  # answer from memory; the failed check is already reported
             life.must_check_row |= not taken
             return
+        if self.table.has_twin and self.save_timer is None and not life.gate.unsaved:
+            # A twin of the key was saved after this server had started. Restart, so that the start
+            # is refused. Setting ``must_check_row`` keeps the twin from being reported as a writer.
+            is_outdated = life.must_check_row = True
         if is_outdated:
             # If ``taken`` is empty, ``_meet_rival`` has asked for this check, so the writer was
             # probably a duplicate process in this cluster. Setting ``must_check_row`` keeps that

@@ -9,7 +9,8 @@ from typing import Any, TypeGuard
 from uuid import UUID
 
 from otpy.behaviours._server_loop import Loop
-from otpy.distribution.codec import encode_key
+from otpy.distribution.codec import DecodeError, encode_key
+from otpy.distribution.codec.naming import former_names, loaded
 from otpy.gen_server import GenServer
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
@@ -82,7 +83,19 @@ def identity(child: object) -> bytes:
             f"{class_name(cls)} has no {missing[0]}; define both load_state and save_state, or "
             "neither"
         )
+    _check_oldest_name(cls)
     return encode_key((cls, _plain_key(key)))
+
+
+def _check_oldest_name(cls: type) -> None:
+    """Raise ``BadArgument`` if the name in a server's identity would be decoded as no server."""
+    for name in former_names(cls)[-1:]:
+        with suppress(DecodeError):
+            if getattr(loaded(name), "_otpy_loop", None) is not Loop:
+                raise BadArgument(
+                    f"{class_name(cls)} is saved under its former name {name}, which now stands "
+                    "for something that is not a server; give that another name"
+                )
 
 
 def is_identity(key: object) -> TypeGuard[bytes]:

@@ -20,6 +20,7 @@ A *durable server* is a GenServer whose state a horde saves, and its *key* is it
 - A *worker* is a thread with a database connection. A *job* is one operation, such as a load or a
   save, for which a process waits.
 - A *mark* is a short digest that identifies a script's file (``scripts.py``).
+- A class is *admitted* once its servers may start without a row (``admission.py``).
 - The horde's *supervisor* is the process that runs the horde on one node. Arguments and attributes
   with the name ``server`` refer to that process.
 """

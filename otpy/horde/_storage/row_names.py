@@ -1,10 +1,10 @@
 """Finds the row of a durable server whose class goes by several names.
 
 The class ``Cart`` of cart.py is ``__main__:Cart`` when the file runs as a script, and ``cart:Cart``
-when it is imported. A server prefers the row with the name that its class has in this program.
-Otherwise it uses a row with one of the other names, and does not rename that row. Since every
-script is ``__main__``, a server falls back to a ``__main__`` row only if the row's *marks* identify
-the file of its class (``scripts.py``).
+when it is imported. A class with ``@formerly`` also has each of the names that it declares. A
+server uses the row that it finds under any of these names, and does not rename that row. Since
+every script is ``__main__``, a ``__main__`` row belongs to a class only if the row's *marks*
+identify the file of that class (``scripts.py``), or if the class declares that name.
 """
 
 import sys
@@ -17,7 +17,7 @@ from typing import NamedTuple
 from otpy.distribution.codec import DecodeError, decode, decoding, function_text
 from otpy.distribution.codec._renaming import with_modules
 from otpy.distribution.codec.format import NAMED, read, write
-from otpy.distribution.codec.naming import former_modules, loaded, module_name
+from otpy.distribution.codec.naming import former_modules, former_names, loaded, module_name
 from otpy.horde._children.reports import LOG
 from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._storage.row_body import Body, converted, unpacked
@@ -30,9 +30,9 @@ from otpy.horde._storage.scripts import (
     writer_marks,
 )
 from otpy.horde._storage.table import PARTS, Due, StateRow, Table
-from otpy.horde._storage.task_rows import remove_row
 from otpy.runtime._mistakes import warning_named
 from otpy.terms.errors import NotSendable, StoreError
+from otpy.terms.plain import class_name
 
 # A node remembers the class name of the row at which a page of a listing has ended. This is the
 # maximum number of remembered rows.
@@ -58,20 +58,43 @@ def is_of_script(name: str) -> bool:
     return name.partition(":")[0] in MAIN
 
 
+def declaration(cls: type, name: str) -> str:
+    """Return the ``@formerly`` line that gives a class ``name`` as well as its declared names."""
+    names = [f'"{one}"' for one in dict.fromkeys([name, *reversed(former_names(cls))])]
+    return f"@formerly({names[0]})" if len(names) == 1 else f"@formerly([{', '.join(names)}])"
+
+
 class ClassNames(NamedTuple):
-    """The names under which a class may have rows, beginning with its name in this program."""
+    """The names under which a class may have rows, beginning with the name of its new rows."""
 
     names: list[str]
-    marks: frozenset[str]
+    marks: frozenset[str]  # the marks that the class writes
+    file_marks: frozenset[str]  # the marks of all files in which the class has been
+    present: str  # the name that the class would have without ``@formerly``
+    declared: tuple[str, ...]
+
+    @property
+    def is_pinned(self) -> bool:
+        """True if the class declares its present name, and so says that it replaces no other."""
+        return self.present in self.declared
 
     def owns(self, name: str, marks: frozenset[str]) -> bool:
         """Return whether a row that was saved under the class name ``name`` belongs to this class.
 
         For a ``__main__`` name, ``marks`` are the digests that identify the script's file.
         """
-        if name == self.names[0]:
+        if name not in self.names:
+            return False
+        if not is_of_script(name) or name in self.declared:
             return True
-        return name in self.names and (not is_of_script(name) or bool(marks & self.marks))
+        return bool(marks & self.file_marks) if marks else name == self.names[0]
+
+
+def _is_other_class(cls: type, name: str) -> bool:
+    """Return whether another class has taken a name that ``cls`` once had."""
+    with suppress(DecodeError):
+        return loaded(name) is not cls
+    return False
 
 
 class RowNames:
@@ -92,14 +115,27 @@ class RowNames:
         """Return the names of a class. Raises ``NotSendable``."""
         if cls not in self.classes:
             own = function_text(cls)
-            module, _, qualname = own.partition(":")
-            modules = self._file_of(cls)
-            # ``@formerly`` has given the class another module's name.
-            if module not in (*modules, *MAIN):
-                modules = [module]
-            names = dict.fromkeys([own, *(f"{one}:{qualname}" for one in (*modules, *MAIN))])
-            self.classes[cls] = ClassNames([*names], marks_of(*modules))
+            present = f"{module_name(cls.__module__)}:{cls.__qualname__}"
+            declared = former_names(cls)
+            later = [x for x in (*declared, present) if not _is_other_class(cls, x)]
+            names: list[str] = []
+            files: list[str] = []
+            for name in (own, *later):
+                modules = self._modules_of_name(cls, name)
+                qualname = name.partition(":")[2]
+                names += [name, *(f"{one}:{qualname}" for one in (*modules, *MAIN))]
+                files += modules
+            marks = marks_of(*self._modules_of_name(cls, own))
+            self.classes[cls] = ClassNames(
+                [*dict.fromkeys(names)], marks, marks_of(*files), present, declared
+            )
         return self.classes[cls]
+
+    def _modules_of_name(self, cls: type, name: str) -> list[str]:
+        """Return the module names of the file in which a class was while it had ``name``."""
+        module = name.partition(":")[0]
+        modules = self._file_of(cls)
+        return modules if module in (*modules, *MAIN) else [module]
 
     def _file_of(self, cls: type) -> list[str]:
         return self.script if cls.__module__ in MAIN else import_names(cls.__module__)
@@ -116,61 +152,34 @@ class RowNames:
         """Return a server's identity under each name of its class, beginning with ``identity``."""
         return [*dict.fromkeys([identity, *(renamed(identity, x) for x in self.of(cls).names)])]
 
-    def owned(
-        self, cls: type, identities: Sequence[bytes], rows: Sequence[Found]
-    ) -> dict[bytes, StateRow | StoreError]:
-        """Return the ``rows`` that belong to the server, by identity. The server uses the first."""
-        found = {x: row for x, row in zip(identities, rows, strict=True) if row is not None}
+    def owned(self, cls: type, rows: Mapping[bytes, Found]) -> dict[bytes, StateRow | StoreError]:
+        """Return those of ``rows`` that belong to the server. ``rows`` has all its identities."""
+        found = {x: row for x, row in rows.items() if row is not None}
         tags = {x: row.tag if isinstance(row, StateRow) else "" for x, row in found.items()}
-        return {one: found[one] for one in self._owned(cls, identities, tags)}
+        return {one: found[one] for one in self._owned(cls, [*rows], tags)}
 
     def _owned(
         self, cls: type, identities: Sequence[bytes], tags: Mapping[bytes, str | None]
     ) -> list[bytes]:
-        names = self.of(cls)
         owned: list[bytes] = []
         for identity in identities:
             if (tag := tags.get(identity)) is None:
                 continue
-            name = name_in(identity)
             marks = owner_marks(tag)
-            if identity == identities[0] or names.owns(name, marks):
+            # With ``python -m``, an alarm starts a server under the name of its unmarked row.
+            is_requested = identity == identities[0] and not marks
+            if is_requested or self.of(cls).owns(name_in(identity), marks):
                 owned.append(identity)
-                if marks and cls.__module__ in MAIN and not marks & names.marks:
-                    self._warn_of_shared(name)
-            else:
-                self._warn_of_uncertain(name, names.names[0])
-        if len(owned) > 1:
-            self._warn_of_both(*owned)
         return owned
 
-    def _warn_of_shared(self, name: str) -> None:
-        self.warn(
-            "rows_shared_with_another_script",
-            f"shared {name}",
-            f"uses rows of {name} that a script with another file name has saved. If that script "
-            "is another program, give the two hordes different names. Rows stay under the old "
-            "name, so the servers of the horde that you rename begin again with new states",
-        )
-
-    def _warn_of_uncertain(self, name: str, own: str) -> None:
-        self.warn(
-            "unused_rows_of_another_script",
-            name,
-            f"has rows of {name}, which may belong to another script, so {own} does not use them. "
-            f'If the rows belong to this class, put @formerly("{name}") above the class. Do not '
-            "do so otherwise, because both scripts would overwrite each other's states",
-        )
-
-    def _warn_of_both(self, used: bytes, unused: bytes, *_: bytes) -> None:
-        self.warn(
-            "rows_under_two_names",
-            f"both {name_in(used)}",
-            f"has rows of both {name_in(used)} and {name_in(unused)} for the same keys, such as "
-            f"{read(PARTS.decode(used)[2])!r:.200}, because the file was run in two ways. This "
-            "program uses the rows with the first name. Compare the two states before you delete "
-            "either row from the table otpy_keys, because changes that were saved only in the "
-            "deleted row are lost",
+    def script_refusal(self, cls: type, name: str) -> str:
+        """Return the error for a class whose rows under ``name`` may be another script's."""
+        return (
+            f"the saved states of {name} may belong to another script. If they belong to "
+            f"{class_name(cls)}, for example because you have renamed its file, put "
+            f"{declaration(cls, name)} above the class. If the other script is a different "
+            "program, give this program's horde another name, under which its servers begin with "
+            "new states"
         )
 
     def suffix(self, cls: type, own: bytes, identity: bytes, state: bytes) -> str:
@@ -252,29 +261,10 @@ class RowNames:
         """Return the class and the key of the server whose alarm is due. Raises ``DecodeError``."""
         child: KeyedChild = decode(due.identity)
         if due.marks and not self.of(child[0]).owns(name_in(due.identity), due.marks):
-            raise DecodeError(
-                "the server's row belongs to another script; give each horde a name of its own. "
-                "The servers of the horde that you rename begin again with new states"
-            )
+            raise DecodeError(self.script_refusal(child[0], name_in(due.identity)))
         return child
 
     # Database queries, which run in a worker of the ``TableQueue``.
-
-    def rows_of(self, table: Table, identity: bytes) -> list[bytes]:
-        """Return the identities of a server's existing rows.
-
-        If the class is not loaded, its other names are unknown, so only ``identity`` is tried.
-        """
-        cls = self.class_of(name_in(identity), frozenset())
-        if cls is None:
-            return [identity] if table.load([identity]) != [None] else []
-        identities = self.identities(cls, identity)
-        return [*self.owned(cls, identities, table.load(identities))]
-
-    def remove(self, table: Table, identity: bytes) -> None:
-        """Delete all rows of a server, even if they cannot be read."""
-        for one in reversed(self.rows_of(table, identity)):
-            remove_row(table, one, self.class_of(name_in(identity), frozenset()))
 
     def keys(self, table: Table, cls: type, after: bytes | None, limit: int) -> list[bytes]:
         """Return a page of the identities of a class's servers, with this program's class name.
@@ -282,7 +272,7 @@ class RowNames:
         The listing goes through the names of the class one after another.
         """
         names = self.of(cls).names
-        first = names[0] if after is None else self._name_of_cursor(table, after)
+        first = names[0] if after is None else self._name_of_cursor(table, cls, after)
         cursor = None if after is None else renamed(after, first)
         keys: list[bytes] = []
         for name in names[names.index(first) if first in names else 0 :]:
@@ -316,5 +306,9 @@ class RowNames:
         if len(self.cursors) > MAX_CURSORS:
             self.cursors.popitem(last=False)
 
-    def _name_of_cursor(self, table: Table, identity: bytes) -> str:
-        return self.cursors.get(identity) or name_in([*self.rows_of(table, identity), identity][0])
+    def _name_of_cursor(self, table: Table, cls: type, identity: bytes) -> str:
+        if identity in self.cursors:
+            return self.cursors[identity]
+        identities = self.identities(cls, identity)
+        rows = self.owned(cls, dict(zip(identities, table.load(identities), strict=True)))
+        return name_in(next(iter(rows), identity))

@@ -4,6 +4,7 @@ from math import inf
 
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._routing.key_values import KeyedChild, has_callbacks
+from otpy.horde._storage.admission import Admission
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_checks import RowChecks
@@ -35,6 +36,7 @@ class Storage:
         self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
         self.turns = Turns(concurrency, self.now)
         self.names = RowNames("" if table is None else table.horde)
+        self.admission = Admission(self.names)
         self.saved_at = -inf  # when any server of the horde last saved successfully
         # The time of the last successful ``save_state`` callback. ``saved_at`` cannot serve for
         # this, because the callbacks may use a different database than the horde's table.
@@ -44,14 +46,16 @@ class Storage:
         """Return the store for a server's new process, or None if the server is not durable."""
         if has_callbacks(child[0]):
             return CallbackStore(self.turns, self.liveness, child)
-        return None if self.checks is None else TableStore(self.checks, child, identity, self.names)
+        if self.checks is None:
+            return None
+        return TableStore(self.checks, child, identity, self.admission)
 
     def has_row(self, identity: bytes) -> bool:
         """Return whether a server has a row, even an unreadable one. Raises ``StoreError``."""
         if self.queue is None:
             return False
         try:
-            return bool(self.queue.query(lambda table: self.names.rows_of(table, identity)))
+            return bool(self.queue.query(lambda table: self.admission.rows_of(table, identity)))
         except StoreRefused:
             # Let the server try to start, so that its start reports the refusal.
             return True

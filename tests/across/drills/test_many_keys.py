@@ -33,7 +33,9 @@ def table_of(kind):
 def stored(server, kind):
     if table_of(kind) == "counters":
         return [value for (value,) in server.sql("SELECT value FROM counters")]
-    rows = server.sql("SELECT state FROM otpy_keys WHERE key_text <> %s", PROOF)
+    rows = server.sql(
+        "SELECT state FROM otpy_keys WHERE key_text <> %s AND tag <> 'admitted'", PROOF
+    )
     return [decode(state) for (state,) in rows]
 
 

@@ -147,7 +147,9 @@ def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(
         phases.append(counters.work("killed"))
         answers, doubtful, wrong = counters.ask("stop")
         rows = server.sql(
-            "SELECT CAST(key_text AS int), state FROM otpy_keys WHERE key_text <> %s", PROOF
+            "SELECT CAST(key_text AS int), state FROM otpy_keys "
+            "WHERE key_text <> %s AND tag <> 'admitted'",
+            PROOF,
         )
         logged = counters.logged()
 

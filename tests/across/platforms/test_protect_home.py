@@ -105,7 +105,7 @@ SEARCHES = f"""
 import os, types, sys
 from pathlib import Path
 from otpy import GenServer, Reply, application, election, gen_server, start_node
-from otpy.horde._hosting.stray_rows import _may_exist
+from otpy.horde._storage.class_sources import module_may_define
 from otpy.horde._storage.scripts import _names_of
 from otpy.testing._own_cluster import keep_apart
 
@@ -124,7 +124,7 @@ if __name__ == "__main__":
     assert _names_of("{HOME}/script.py") == ["script"]
     sys.modules["shop"] = types.ModuleType("shop")
     sys.modules["shop"].__spec__ = types.SimpleNamespace(submodule_search_locations=["{HOME}"])
-    assert not _may_exist("shop.carts")
+    assert not module_may_define("shop.carts", "Cart")
     keep_apart()()
 """
 

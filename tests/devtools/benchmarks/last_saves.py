@@ -16,7 +16,7 @@ def _measure(server, keys: int) -> float:
     with worker("last_saves_ends:Keys", server.url()) as node:
         node.do("change", keys)
         seconds = node.do("stop")
-    assert server.sql("SELECT count(*) FROM otpy_keys") == [(keys,)]
+    assert server.sql("SELECT count(*) FROM otpy_keys WHERE tag <> 'admitted'") == [(keys,)]
     return seconds
 
 

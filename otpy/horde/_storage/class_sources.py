@@ -1,0 +1,79 @@
+"""Tells from the files of a program whether it could load a server class, without importing any.
+
+The name of the class comes from a stored row, and a row must never make a program run code.
+"""
+
+import ast
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib.machinery import ModuleSpec, PathFinder
+from importlib.util import find_spec
+from pathlib import Path
+
+from otpy.horde._storage.scripts import _names_of, marks_of
+
+
+def module_may_define(module: str, qualname: str) -> bool:
+    """Return whether importing ``module`` might add a class that the program lacks so far."""
+    if module in sys.modules or (spec := _spec_of(module)) is None or spec.origin is None:
+        return False
+    # A module whose source cannot be read, such as a compiled one, may define anything.
+    return not spec.origin.endswith(".py") or _file_may_define(Path(spec.origin), qualname)
+
+
+def script_may_define(marks: frozenset[str], qualname: str) -> bool:
+    """Return whether the script with these marks is beside this program, and has the class."""
+    return any(
+        marks & marks_of(*_names_of(str(file))) and _file_may_define(file, qualname)
+        for file in _scripts()
+    )
+
+
+def _scripts() -> Iterator[Path]:
+    program = getattr(sys.modules.get("__main__"), "__file__", None)
+    with suppress(OSError):
+        for folder in {Path.cwd(), Path(program).parent if program else Path.cwd()}:
+            yield from folder.glob("*.py")
+
+
+def _spec_of(module: str) -> ModuleSpec | None:
+    """Find a module. Given a dotted name, ``find_spec`` would import the module's packages."""
+    name, *parts = module.split(".")
+    try:
+        spec = find_spec(name)
+        for part in parts:
+            folders = getattr(sys.modules.get(name), "__path__", None)
+            if folders is None and spec is not None:
+                folders = spec.submodule_search_locations
+            spec = PathFinder.find_spec(part, list(folders or ()))
+            name = f"{name}.{part}"
+    except (ImportError, ValueError, OSError):
+        return None
+    return spec
+
+
+def _file_may_define(file: Path, qualname: str) -> bool:
+    try:
+        source = file.read_bytes()
+        tree = ast.parse(source)
+    except (OSError, SyntaxError, ValueError):
+        return True
+    name = qualname.rpartition(".")[2]
+    return any(_defines(node, name) for node in ast.walk(tree))
+
+
+def _defines(node: ast.AST, name: str) -> bool:
+    """Return whether a statement may create a subclass with this name.
+
+    An import or an alias does not count, because it is what a moved class leaves behind.
+    """
+    match node:
+        case ast.ClassDef():
+            return node.name == name and bool(node.bases)
+        case ast.Assign(targets=[ast.Name() as target], value=ast.Call()):
+            return target.id == name
+        case ast.AnnAssign(target=ast.Name() as target, value=ast.Call()):
+            return target.id == name
+        case _:
+            return False
