@@ -431,10 +431,16 @@ class BehaviourLoop:
         return is_own or (kind._otpy_ends_in_order and getattr(kind, "_otpy_every", None) is None)
 
     @property
-    def has_cleanup(self) -> bool:
-        if self.proc.trap_exit and not self.is_internal and self.has_terminate:
-            return True
-        return self.has_work_to_finish() or (self.finishes_on_shutdown and self.needs_reserve)
+    def cleanup_time(self) -> float:
+        if self.as_child is None or self.is_internal:
+            return 0.0
+        if self.needs_reserve:
+            return inf  # only the deadline limits a stage
+        is_trapped = self.proc.trap_exit and self.has_terminate
+        if not (is_trapped or self.module._otpy_ends_in_order or self.has_work_to_finish()):
+            return 0.0
+        seconds: float | None = self.as_child.spec.shutdown_timeout
+        return inf if seconds is None else seconds
 
     @property
     def is_draining(self) -> bool:

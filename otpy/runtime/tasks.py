@@ -48,9 +48,8 @@ if TYPE_CHECKING:
 # with tests/cluster/test_one_job_at_a_time.py and tests/election/test_end_of_term.py.
 #
 # Relies on internals of CPython: an event loop's ``_scheduled``, and that ``gc.get_referents``
-# finds the context of a task or timer. If these change, a stop ends a worker whose call an asyncio
-# task would have answered, and nothing warns of a scheduler that outlives its term. Check with
-# tests/behaviours/test_idle_workers.py and tests/election/test_leftovers.py.
+# finds the context of a task or timer. If these change, nothing warns of a scheduler that outlives
+# its term. Check with tests/election/test_leftovers.py.
 #
 # Relies on internals of CPython: a timer's ``_callback``. Without that attribute, the warning about
 # a timer that outlives its term lacks the timer's name, and also comes for the timers of connection

@@ -60,11 +60,6 @@ def patient(value, seconds):
     return work(value, seconds)
 
 
-@horde.task_options(timeout=15)
-def with_timeout(value, seconds):
-    return work(value, seconds)
-
-
 @horde.task_options(shutdown=60)
 def long_export(name, key):
     export(name, key)
@@ -150,7 +145,6 @@ def test_the_stop_ends_with_the_function_whatever_its_age(age):
         (hasty, with_deadline(40), 1.0, None),
         (dispensable, with_deadline(40), 0.0, None),
         (patient, with_deadline(60), 58.5, "shutdown= of asgi.lifespan"),
-        (with_timeout, with_deadline(40), 10.0, None),
     ],
 )
 def test_the_time_of_a_function_that_hangs(caplog, function, stop, expected, setting):
@@ -178,24 +172,14 @@ def test_a_limit_in_the_child_spec_is_named(caplog):
 @pytest.mark.parametrize("name", ["first", "carts", "last"])
 def test_other_functions_gain_no_time_beside_a_turn(name):
     def prepare():
-        start_task(work, "old", 9, name=name)
-        process.sleep(8)
         start_task(turn, "turn", 15)
+        start_task(work, "short", 1, name=name)
         start_task(work, "too long", 7, name=name)
-        start_task(hasty, "hasty", 7, name=name)
+        start_task(hasty, "hasty", 1.5, name=name)
         start_task(work, "later", after=1, name=name)
 
-    def alone():
-        start_task(work, "old", 9, name=name)
-        process.sleep(8)
-        start_task(turn, "turn", 15)
-
-    children = [shop("first"), shop(), shop("last")]
-    assert seconds_to_stop(children, alone, with_deadline(25)) == 15.0
-    assert World.finished == ["turn"]
-    World.finished.clear()
-    assert seconds_to_stop(children, prepare, with_deadline(25)) == 15.0
-    assert World.finished == ["old", "turn"]  # the old one ends within the others' 6.25 s
+    assert seconds_to_stop([shop("first"), shop(), shop("last")], prepare) == 15.0
+    assert World.finished == ["short", "turn"]
     assert "later" not in attempted()
 
 

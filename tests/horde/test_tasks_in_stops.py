@@ -1,9 +1,9 @@
-"""A graceful stop lets short tasks finish. All times are those of a simulation."""
+"""A graceful stop lets running tasks finish. All times are those of a simulation."""
 
 import pytest
 from tenacity import stop_after_attempt
 
-from otpy import NoReply, gen_server, horde, process, supervisor
+from otpy import GenServer, NoReply, gen_server, horde, process, supervisor
 from otpy.election.memory import Memory, MemoryServer
 from otpy.horde import dynamic_supervisor
 from otpy.horde._key.horde import find
@@ -37,13 +37,13 @@ def test_short_tasks_finish_on_a_stopping_node_and_the_others_move(workshop, cap
     home, other, _ = s.places()
     node = s.sim.nodes[home]
     s.start(work, "short", 1.5, then=cls.note)
-    s.start(work, "long", 3, then=cls.note)
+    s.start(work, "long", 5, then=cls.note)
     s.start(work, "later", 1.5, then=cls.note, after=1)
     s.stop_node(home)
     s.sim.let_pass(1.2)
     assert s.call(other, "pid").node == home
     assert sorted(attempted()) == ["long", "short"]
-    assert s.after(8) == ["short", "later", "long"]
+    assert s.after(12) == ["short", "later", "long"]
     assert sorted(attempted()) == ["later", "long", "long", "short"]
     assert node.deadline.losses == errors(caplog) == []
 
@@ -52,9 +52,10 @@ def test_short_tasks_finish_on_a_stopping_node_and_the_others_move(workshop, cap
     ("stop", "expected"),
     [
         (supervisor.stop, 2.0),
-        (with_deadline(40), 10.0),
+        (with_deadline(8), 4.5),
+        (with_deadline(40), 36.5),
         (lambda tree: supervisor.stop(tree, timeout=1.2), 0.3),
-        (lambda tree: supervisor.stop(tree, timeout=60), 2.0),
+        (lambda tree: supervisor.stop(tree, timeout=60), 56.5),
         (lambda tree: supervisor.terminate_child(tree, "carts"), 2.0),
         (lambda _: dynamic_supervisor.stop("carts"), 2.0),
         (lambda _: dynamic_supervisor.stop("carts", "broken"), 0.0),
@@ -70,13 +71,55 @@ def test_a_short_limit_in_the_child_spec_shortens_the_wait(caplog):
     assert errors(caplog) == []
 
 
-@pytest.mark.parametrize(("age", "expected"), [(1.8, 1.2), (2.2, 0.0)])
-def test_the_stop_ends_with_the_task_and_skips_an_old_one(age, expected):
+@pytest.mark.parametrize("age", [0, 3, 200])
+def test_the_stop_ends_with_the_task_whatever_its_age(age):
     def prepare():
-        start_task(work, 1, 3)
+        start_task(work, 1, age + 4)
         process.sleep(age)
 
-    assert seconds_to_stop([shop()], prepare) == expected
+    assert seconds_to_stop([shop()], prepare, with_deadline(8)) == 4.0
+    assert World.finished == [1]
+
+
+class Plain(GenServer, green=True):
+    pass
+
+
+class Flusher(Plain):
+    def terminate(self, reason, seconds):
+        process.sleep(seconds)
+        World.finished.append("flushed")
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("deadline", "limits", "time_of_task"),
+    [(8, [5], 2.0), (25, [5], 18.5), (25, [5, 5], 13.5), (60, [30], 28.5), (40, [30], 10.0)],
+)
+def test_a_task_leaves_time_for_the_servers_that_stop_later(caplog, deadline, limits, time_of_task):
+    flushers = [
+        supervisor.child_spec((Flusher, 0.9 * limit), id=number, shutdown=limit)
+        for number, limit in enumerate(limits)
+    ]
+    children = [Plain, *flushers, shop()]
+    seconds = seconds_to_stop(children, lambda: start_task(work, 1, 3600), with_deadline(deadline))
+    assert seconds == time_of_task + 0.9 * sum(limits)
+    assert (World.finished, errors(caplog)) == (["flushed"] * len(limits), [])
+
+
+def test_a_restart_waits_only_briefly_although_the_horde_has_a_long_limit():
+    def body():
+        children = [(Plain, None), supervisor.child_spec(shop(), shutdown=60)]
+        tree = supervisor.start_link(children, strategy="one_for_all")
+        start_task(work, 1, 3600)
+        process.sleep(0.1)
+        carts = process.whereis("carts")
+        [plain] = [one.pid for one in supervisor.which_children(tree) if one.id is Plain]
+        process.exit(plain, "kill")
+        process.sleep(2.5)
+        return process.alive(carts)
+
+    assert Simulation(seed=1).run(body) is False
 
 
 @pytest.mark.parametrize("has_deadline", [False, True])
@@ -89,7 +132,7 @@ def test_hordes_and_other_children_share_one_wait(has_deadline):
 
     children = [shop(), shop("orders"), (Sibling, lambda: process.sleep(1))]
     stop = with_deadline(8) if has_deadline else supervisor.stop
-    assert seconds_to_stop(children, prepare, stop) == 2.0
+    assert seconds_to_stop(children, prepare, stop) == (4.5 if has_deadline else 2.0)
     assert attempted() == ["long", "long"]
 
 
@@ -251,7 +294,7 @@ def test_an_interrupted_attempt_does_not_count(workshop):
     s.start(export, "carts", "ann")
     s.sim.let_pass(7)
     s.stop_node(home)
-    s.sim.let_pass(4)
+    s.sim.let_pass(6)
     [task] = s.tasks()
     assert attempted() == ["export", "export"]
     assert (task.unfinished, task.failures, task.blocks, task.error) == (1, 0, 0, None)

@@ -119,22 +119,25 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     An attempt that otpy has killed may still block its thread. While a function has
     ``max_running_tasks`` such attempts, its further tasks wait.
 
-    **In a graceful stop,** running tasks get a quarter of the program's deadline to finish. That
-    time begins when the children begin to stop, after any ``--drain``, and all hordes share it. The
-    stop does not wait at all for a task that has already run for longer than this quarter. A task
-    that does not finish runs again on the next node, and the interrupted attempt does not count.
-    Durable servers then get up to a second to handle the casts that the task has already sent.
+    **In a graceful stop,** running tasks get the program's deadline less what must follow them.
+    otpy keeps up to 3.5 s for the horde itself, so tasks get 4.5 of the 8 s of ``otpy run``. It
+    keeps more for the servers that stop after the horde, namely the ``shutdown`` time of each one
+    that has casts to handle, a ``terminate`` or ``every=``. Tasks always get a quarter of the
+    deadline, however. Their time begins when the children begin to stop, after any ``--drain``, and
+    all hordes share it. A task that does not finish runs again on the next node, and the
+    interrupted attempt does not count. Durable servers then get up to a second to handle the casts
+    that the task has already sent.
 
     Meanwhile a durable server still answers calls, and runs its timers, ``then`` and ``on_error``.
     It leaves further task functions to the next node, with one exception. A child that stops before
     the horde, such as a web server, may be waiting for the result of a task. So until it is the
     horde's turn to stop, a server still begins tasks if it owes a reply, or has had a request
-    during the stop. These tasks get their own quarter of the deadline, but at most half of the time
-    that is left for the horde.
+    during the stop. If the shared time is nearly over, such a task still gets a quarter of the
+    deadline, but at most half of the time that is left for the horde.
 
-    If the stop has no deadline, as in ``supervisor.stop(tree)``, tasks get 2 s. They never get more
-    than a quarter of that call's ``timeout``, or of a ``shutdown=`` in the horde's child spec. They
-    get the same time when a supervisor restarts the horde along with a sibling.
+    The ``timeout`` of ``supervisor.stop`` and a ``shutdown=`` in the horde's child spec count as
+    deadlines too. If the stop has none, as in ``supervisor.stop(tree)``, tasks get 2 s. They get no
+    more when a supervisor restarts the horde along with a sibling.
 
     These times are only the default. A function can ask for its own time with the option
     ``shutdown`` of ``horde.task_options``.

@@ -5,7 +5,7 @@ The horde works as usual meanwhile, so a task can call any key, even one that ha
 
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from itertools import islice
 from math import inf
 
@@ -17,12 +17,7 @@ from otpy.horde._hosting.unfinished import (
     is_stored_here,
     saved_loops,
 )
-from otpy.horde._key.graceful_stop import (
-    GracefulStop,
-    graceful_stop,
-    is_in_ending_tree,
-    running_hordes,
-)
+from otpy.horde._key.graceful_stop import graceful_stop, is_in_ending_tree, running_hordes
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.tasks import KeyTasks
@@ -31,20 +26,16 @@ from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.queue import BATCHES
 from otpy.horde._tasks.runner import Run
 from otpy.runtime._current import current
-from otpy.runtime._ending.deadline import SAVING, WORK
+from otpy.runtime._ending.deadline import HORDE_SHARE, LAST_CASTS_TIME, SAVING, WORK, TreeTime
 from otpy.runtime._ending.term import has_lost_term
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 
-# Seconds for which a stop waits for casts; the end of a script uses ``EXIT_TIME`` instead.
-LAST_CASTS_TIME = 1.0
-LONGEST_SHARE = 0.5  # the fraction of the horde's time to stop that saves and tasks may use
 # A stopping horde waits for a single write for at most this fraction of the remaining time.
 SILENCE_SHARE = 0.125
 SHARE_IS_OVER = (
     "the horde %s is stopping with saved tasks still running. The stop gives tasks %.1f s, so "
-    "these will run again: %s. To ask for more time, put @horde.task_options(shutdown=...) above "
-    "the function that you pass to horde.start_task"
+    "these will run again: %s. To give them longer, raise the deadline with %s"
 )
 OWN_TIME_IS_OVER = (
     "the horde %s is stopping, and these saved tasks have not finished within the shutdown= of "
@@ -71,7 +62,7 @@ class WorkBeforeStop:
         self.serve = serve
         self.stop = graceful_stop(horde)
         time_left = inf if self.stop is None else self.stop.until - self.now()
-        self.tasks_until = self._end_of(WORK)
+        self.late_tasks_until = self._end_of(WORK)
         # Include the hordes that will stop after this horde. Their saves must not wait for this
         # horde's tasks, and their tasks may still call this horde's keys.
         self.hordes = [
@@ -82,10 +73,15 @@ class WorkBeforeStop:
         self.patience = min(SLOW_SAVE, SILENCE_SHARE * time_left)
         self.interrupted: set[Run] = set()
 
+    @cached_property
+    def cleanup_time(self) -> float:
+        """The seconds that the servers which stop after the horde may need."""
+        return self.node.deadline.cleanup_time()
+
     def _end_of(self, step: float) -> float:
         """Return when a step must end that begins now, so that the keys have time to stop."""
         time_left = inf if self.stop is None else self.stop.until - self.now()
-        half = self.now() + LONGEST_SHARE * time_left
+        half = self.now() + HORDE_SHARE * time_left
         return min(half, self.node.deadline.end_of(step, self.horde.pid))
 
     def _serve_for(self, seconds: float) -> None:
@@ -127,36 +123,28 @@ class WorkBeforeStop:
         """Wait for the running task functions, by the rules in ``_key/graceful_stop.py``."""
         if self.stop is None or not self.node.deadline.waits_for_tasks:
             return
-        self._wait_for_share(self.stop)
-        if any(run.need.shutdown is not None for run in self._runs()):
-            self._wait_for_own_times(self.stop)
-            self.save_changes()  # the keys have served requests meanwhile
-
-    def _wait_for_share(self, stop: GracefulStop) -> None:
-        """Wait for the functions that lack the option ``shutdown``."""
-        runs = [run for run in self._runs() if run.need.shutdown is None]
-        limits = {run: min(self.tasks_until, self._limit_of(run, stop)) for run in runs}
-        while self._is_any_awaited(limits):
-            self._serve_for(POLL_INTERVAL)
-        if late := [run for run in self._unfinished() if run.need.shutdown is None]:
-            LOG.info(SHARE_IS_OVER, self.horde.name, stop.share, _names_of(late))
-
-    def _wait_for_own_times(self, stop: GracefulStop) -> None:
-        """Wait for the functions that have the option ``shutdown``."""
-        runs = [run for run in self._runs() if run.need.shutdown is not None]
-        limits = {run: self._limit_of(run, stop) for run in runs}
+        limits = {run: self._limit_of(run, self.stop) for run in self._runs()}
+        if not limits:
+            return
         while self._is_any_awaited(limits):
             self._interrupt(spared=lambda run: self.now() < limits.get(run, -inf))
             self._serve_for(POLL_INTERVAL)
-        if has_lost_term(current()):
-            return
+        if not has_lost_term(current()):
+            self._report_unfinished(self.stop, limits)
+        self.save_changes()  # the keys have served requests meanwhile
+
+    def _report_unfinished(self, stop: TreeTime, limits: dict[Run, float]) -> None:
+        name = self.horde.name
+        setting = self.node.deadline.setting_for(self.horde.pid)
         late = [run for run in self._unfinished() if run in limits]
+        if plain := [run for run in late if run.need.shutdown is None]:
+            share = stop.end_of_tasks(self.cleanup_time) - stop.began
+            LOG.info(SHARE_IS_OVER, name, share, _names_of(plain), setting)
+        late = [run for run in late if run.need.shutdown is not None]
         if overdue := [run for run in late if limits[run] < stop.work_ends]:
-            LOG.info(OWN_TIME_IS_OVER, self.horde.name, _names_of(overdue))
+            LOG.info(OWN_TIME_IS_OVER, name, _names_of(overdue))
         if cut := [run for run in late if limits[run] >= stop.work_ends]:
-            setting = self.node.deadline.setting_for(self.horde.pid)
-            seconds = stop.until - stop.began
-            LOG.warning(DEADLINE_IS_NEAR, self.horde.name, seconds, _names_of(cut), setting)
+            LOG.warning(DEADLINE_IS_NEAR, name, stop.until - stop.began, _names_of(cut), setting)
 
     def _is_any_awaited(self, limits: dict[Run, float]) -> bool:
         """Return whether a function still has time, and its outcome is not handled and saved."""
@@ -174,14 +162,13 @@ class WorkBeforeStop:
     def _unfinished(self) -> list[Run]:
         return [run for run in self.horde.task_runner.running_functions() if run.outcomes is None]
 
-    def _limit_of(self, run: Run, stop: GracefulStop) -> float:
+    def _limit_of(self, run: Run, stop: TreeTime) -> float:
         age = max(0.0, self.node.clock.wall() - run.began)
         began = self.now() - age
         if (seconds := run.need.shutdown) is not None:
             return min(max(stop.began, began) + seconds, stop.work_ends)
-        if stop.began - began > stop.share:
-            return -inf
-        return max(stop.began, began) + stop.share
+        least = min(stop.end_of_late_task(began), self.late_tasks_until)
+        return max(least, stop.end_of_tasks(self.cleanup_time))
 
     def interrupt_tasks(self) -> None:
         """Kill the task functions whose time is over, so that they send no further casts."""

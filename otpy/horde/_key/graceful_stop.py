@@ -3,64 +3,40 @@
 A stop begins when the program's deadline is set, or when a supervisor above the horde is asked to
 stop. Other children may be stopped before the horde. Rules:
 
-1. Running functions get a share of the stop's time, counted from the beginning of the stop. So
-   several hordes share one wait. Nobody waits for a function that had already run for longer than
-   that share.
+1. Running functions get the stop's time less what must follow them, so several hordes share one
+   wait. ``runtime/_ending/deadline.py`` has the numbers.
 2. No further function begins. The exception is a key that is still in use while other children
-   stop, because one of them, such as a web server, may wait for the key's task. The share of such a
-   function counts from its own beginning, as far as the remaining time allows.
+   stop, because one of them, such as a web server, may wait for the key's task. Such a function
+   gets some time from its own beginning, as far as the remaining time allows.
 3. A tree that ends without being asked to, as with the task of ``asyncio.run`` that has started it,
    waits for no function.
 4. Functions whose time is over are interrupted before the first horde stops its keys, because they
    may keep casting to those keys. A horde that stops later spares the functions of a key that has
    an unanswered call, because the caller may be a child that stops in between.
-5. A function with the option ``shutdown`` gets that time instead of the share, whatever its age,
-   until the deadline's time for work is over. It gains no time for the other functions, which are
-   interrupted when they would have been without it.
+5. A function with the option ``shutdown`` gets that time instead, until the deadline's time for
+   work is over. It gains no time for the other functions.
 """
-
-from dataclasses import dataclass
-from math import inf
 
 from otpy.behaviours._internal_server import own_server
 from otpy.behaviours._singleton.holders import above
 from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import KeyLoop
-from otpy.runtime._ending.deadline import WORK
+from otpy.runtime._ending.deadline import TreeTime
 from otpy.runtime.node import Node
 
-TASK_SHARE = 0.25  # the fraction of a stop's time for which task functions may keep running
-TASK_TIME = 2.0  # seconds that task functions get if the program's stop has no deadline
 
-
-@dataclass(frozen=True, slots=True)
-class GracefulStop:
-    """A graceful stop that includes this horde. Times are on the node's monotonic clock."""
-
-    began: float
-    share: float  # seconds for which task functions may keep running
-    until: float  # the earliest deadline, of the program or of a supervisor above the horde
-    work_ends: float  # the time after which that deadline lets no function run
-
-
-def graceful_stop(horde: LocalHorde) -> GracefulStop | None:
-    """Return the graceful stop that has begun for a horde, if any. Any thread may call this."""
+def graceful_stop(horde: LocalHorde) -> TreeTime | None:
+    """Return the limits of a horde's graceful stop, if one has begun. Any thread may call this."""
     proc = horde.node.procs.get(horde.pid)
     if proc is None:
         return None
+    deadline = horde.node.deadline
     ancestry = [proc, *above(proc)]
     servers = [server for server in map(own_server, ancestry) if server is not None]
-    times = [server.stop_request for server in servers if server.stop_request is not None]
-    deadline = horde.node.deadline.time_of(one.pid for one in ancestry)
-    if deadline is not None:
-        times.append(deadline)
-    elif not times or any(one.is_stopping and one.stop_request is None for one in servers):
+    ends_unasked = any(one.is_stopping and one.stop_request is None for one in servers)
+    if ends_unasked and deadline.time_of(one.pid for one in ancestry) is None:
         return None
-    began = min(time.began for time in times)
-    end = min(time.began + TASK_SHARE * (time.until - time.began) for time in times)
-    share = min(end - began, TASK_TIME if deadline is None or end == inf else inf)
-    until = min(time.until for time in times)
-    return GracefulStop(began, share, until, min(time.end_of(WORK) for time in times))
+    return deadline.time_for_tree(ancestry)
 
 
 def is_in_ending_tree(horde: LocalHorde) -> bool:
@@ -70,7 +46,7 @@ def is_in_ending_tree(horde: LocalHorde) -> bool:
     return any(server is not None and server.is_stopping for server in servers)
 
 
-def is_in_use(loop: KeyLoop, stop: GracefulStop) -> bool:
+def is_in_use(loop: KeyLoop, stop: TreeTime) -> bool:
     """Return whether a key has an unanswered call, or has had a request since the stop began."""
     has_had_request = loop.life.has_had_request and loop.last_request >= stop.began
     return has_had_request or bool(loop.proc.deferred)

@@ -160,6 +160,10 @@ class KeyLoop(ChildLoop):
     def finishes_on_shutdown(self) -> bool:
         return False  # the horde times the stop of its keys, and passes their requests on
 
+    @property
+    def cleanup_time(self) -> float:
+        return 0.0  # all keys stop together, in the time that the deadline keeps for them
+
     def ends_in_order(self, sender: Pid) -> bool:
         return sender == self.parent
 

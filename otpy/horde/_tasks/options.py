@@ -123,9 +123,8 @@ def task_options(
       attempts.
     - ``concurrency``: how many attempts of this function may run at once on each node, in all
       hordes together. An attempt that has timed out counts until its thread has really ended.
-    - ``shutdown``: how long a graceful stop waits for the function, however long it has run
-      already. Without this option, the function gets the short time that ``horde.start_task``
-      describes, whatever its ``timeout``.
+    - ``shutdown``: how long a graceful stop waits for the function, instead of the time that
+      ``horde.start_task`` describes. Use 0 for a function that is not worth waiting for.
 
     The time of ``shutdown`` counts from the beginning of the stop, or from the start of a function
     that begins during the stop. With ``"infinity"``, only ``timeout`` and the

@@ -5,7 +5,7 @@ the deadline when the stop begins. Under ``otpy run``, the 8 seconds are divided
 
 | until | who may use the time |
 |---|---|
-| 4.5 s | saved tasks and calls without a timeout; only 2 s if a later child has cleanup to do |
+| 4.5 s | saved tasks and waits without a timeout; as little as 2 s if others need the time |
 | 6.5 s | any other work, such as a job, a request or the casts in a mailbox |
 | 7 s | saving a state |
 | 7.5 s | telling a ledger or other nodes the outcome |
@@ -39,11 +39,13 @@ SAVING: Final = 0.5  # saving a state
 RECORDING: Final = 0.75  # telling a ledger or other nodes the outcome
 ALL: Final = 1.0
 # Saved tasks and calls without a timeout get the time for work, less what must follow them.
-CLEANUP_TIME = 5.0  # seconds that are kept if a server has yet to drain or run ``terminate``
-KEYS_TIME = 2.0  # seconds that are kept otherwise, for the last casts and saves of keys
+KEYS_TIME = 2.0  # seconds that are kept at least, for the last casts and saves of keys
 LEAST_TASK_SHARE = 0.25  # the share of a stop's time that tasks get in any case
 TASK_TIME = 2.0  # seconds that saved tasks get if the stop has no deadline
+HORDE_SHARE = 0.5  # the share of the remaining time that a horde may spend on one kind of work
+LAST_CASTS_TIME = 1.0  # seconds for which a stopping horde waits for the casts to its keys
 LEAST_CALL_TIME = 0.5  # seconds that a call without a timeout gets, however late it begins
+CALL_TIME = 5.0  # seconds that such a call gets if neither the stop nor the child has a limit
 KEPT_LOSSES = 10  # texts that the host gets; the log has all
 # How a message names the option that has set a limit, unless a host has set it.
 CHILD_SETTING = "shutdown= in the child spec"
@@ -81,10 +83,43 @@ class StopTime(NamedTuple):
         """Return when a step must end that has been running since before the reserve."""
         return self.until - (1 - step) * _reserve_of(self.until - self.began)
 
-    def end_of_tasks(self, has_cleanup: bool) -> float:
+    def end_of_tasks(self, cleanup_time: float) -> float:
         """Return the limit that saved tasks and calls without a timeout share."""
         least = self.began + LEAST_TASK_SHARE * (self.until - self.began)
-        return max(least, self.end_of(WORK) - (CLEANUP_TIME if has_cleanup else KEYS_TIME))
+        if least == inf:
+            return inf
+        return max(least, self.end_of(WORK) - max(cleanup_time, KEYS_TIME))
+
+
+class TreeTime(NamedTuple):
+    """The limits of a stop that has begun above a process, whose own turn may come later."""
+
+    limits: list[StopTime]  # those of the program, and of the supervisors that are stopping
+    is_restart: bool  # True if a supervisor stops the process because a sibling has crashed
+
+    @property
+    def began(self) -> float:
+        """The beginning of the stop."""
+        return min(limit.began for limit in self.limits)
+
+    @property
+    def until(self) -> float:
+        """The earliest deadline."""
+        return min(limit.until for limit in self.limits)
+
+    @property
+    def work_ends(self) -> float:
+        """The time after which no task may run, whatever it asks for."""
+        return min(limit.end_of(WORK) for limit in self.limits)
+
+    def end_of_tasks(self, cleanup_time: float) -> float:
+        """Return when saved tasks must end, so that ``cleanup_time`` is left for other servers."""
+        end = min(limit.end_of_tasks(cleanup_time) for limit in self.limits)
+        return min(end, self.began + TASK_TIME) if self.is_restart or end == inf else end
+
+    def end_of_late_task(self, began: float) -> float:
+        """Return how long a task may run in any case, even if it has begun during the stop."""
+        return max(began, self.began) + self.end_of_tasks(inf) - self.began
 
 
 class ChildTime(NamedTuple):
@@ -97,11 +132,11 @@ class ChildTime(NamedTuple):
     stop: StopTime | None  # the deadline of the stop that the child is part of
     drains: bool  # False in a restart after a crash, and in the cleanup after a test
 
-    def end_of_call(self, seen: float, has_terminate: bool, has_cleanup: bool) -> float:
+    def end_of_call(self, seen: float, has_terminate: bool, cleanup_time: float) -> float:
         """Return when a call without a timeout must end, which was first seen at ``seen``."""
         own = self.terminate_by if has_terminate else self.end_by
         limit = min(own, seen + own - self.began)  # it may have waited while siblings stopped
-        if self.stop is not None and seen <= (shared := self.stop.end_of_tasks(has_cleanup)):
+        if self.stop is not None and seen <= (shared := self.stop.end_of_tasks(cleanup_time)):
             limit = min(limit, shared)
         return min(self.end_by, max(limit, seen + LEAST_CALL_TIME))
 
@@ -122,6 +157,17 @@ def note_stop_request(proc: Process | None, seconds: float | None) -> None:
     if proc is not None and issubclass(type(module), NotesStop) and module.stop_request is None:
         now = proc.node.clock.now()
         module.stop_request = StopTime(now, inf if seconds is None else now + seconds)
+
+
+def _stop_request_of(proc: Process) -> StopTime | None:
+    module = behaviour_of(proc).module
+    return module.stop_request if issubclass(type(module), NotesStop) else None
+
+
+def _cleanup_time_of(proc: Process) -> float:
+    if proc.os_process is not None and proc.os_process.stop_signal is not None:
+        return inf  # a program that decides by itself when its job is done
+    return behaviour_of(proc).cleanup_time
 
 
 class Deadline:
@@ -207,20 +253,19 @@ class Deadline:
     def time_for_child(self, stopper: Pid, seconds: float | None) -> ChildTime:
         """Return the limits of a child that ``stopper`` asks now to stop within ``seconds``."""
         now = self._node.clock.now()
-        until = inf if seconds is None else now + seconds
-        drains = self.waits_for_tasks
-        for proc in self._upwards(stopper):
-            module = behaviour_of(proc).module
-            if issubclass(type(module), NotesStop) and module.stop_request is not None:
-                until = min(until, module.stop_request.until)
-            drains = drains and proc.pid not in self._restarting
+        tree = self.time_for_tree(list(self._upwards(stopper)))
+        limits = [] if tree is None else [one for one in tree.limits if one.until < inf]
+        stop = min(limits, key=lambda limit: limit.until, default=None)
+        until = min(inf if seconds is None else now + seconds, inf if stop is None else stop.until)
+        is_restart = any(proc.pid in self._restarting for proc in self._upwards(stopper))
         work_ends = self.end_of(WORK, stopper)
         if work_ends < inf:
             until = min(until, work_ends if self.is_reserve_needed() else self._of(stopper).until)
+        drains = self.waits_for_tasks and not is_restart
         own = StopTime(now, max(now, until))
         terminate_by = min(own.end_of(0.0), work_ends)
         end_by = min(own.end_of(SAVING), self.end_of(SAVING, stopper))
-        return ChildTime(now, terminate_by, end_by, own.until, self.time_of([stopper]), drains)
+        return ChildTime(now, terminate_by, end_by, own.until, stop, drains)
 
     def _upwards(self, pid: Pid) -> Iterator[Process]:
         """Yield a process, its parent, and so on."""
@@ -239,13 +284,17 @@ class Deadline:
         finally:
             self._restarting.discard(supervisor)
 
-    def has_cleanup(self, besides: Container[Process] = ()) -> bool:
-        """Return whether a process that is still running will need time when it is stopped."""
-        return any(
-            behaviour_of(proc).has_cleanup or (proc.os_process and proc.os_process.stop_signal)
-            for proc in list(self._node.procs.values())
-            if proc.alive and proc not in besides
-        )
+    def time_for_tree(self, ancestry: list[Process]) -> TreeTime | None:
+        """Return the limits of the stop that has begun for any of these processes, if one has."""
+        requests = [*map(_stop_request_of, ancestry), self.time_of(one.pid for one in ancestry)]
+        limits = [limit for limit in requests if limit is not None]
+        is_restart = any(one.pid in self._restarting for one in ancestry)
+        return TreeTime(limits, is_restart) if limits else None
+
+    def cleanup_time(self, besides: Container[Process] = ()) -> float:
+        """Return the seconds that the running servers may need when they are stopped in turn."""
+        procs = list(self._node.procs.values())
+        return sum(_cleanup_time_of(proc) for proc in procs if proc.alive and proc not in besides)
 
     def is_reserve_needed(self) -> bool:
         """Return whether a process that needs the reserve has yet to stop."""

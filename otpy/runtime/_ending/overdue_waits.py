@@ -2,11 +2,14 @@
 
 | a callback that waits in | is ended |
 |---|---|
-| a call without a timeout | at the limit that it shares with saved tasks, or at its own limit |
-| ``sleep`` or ``receive`` | at its own limit; a sleep that would outlast that limit ends at once |
+| a call or ``receive`` without a timeout | at the limit of saved tasks, or at its own limit |
+| ``sleep``, or another ``receive`` | at its own limit; a sleep that would outlast it ends at once |
 
-A call without a timeout may be the wait of an idle worker for its next job, or a payment that is
-under way. otpy cannot tell which, so every such call gets time. All calls of a node are timed
+The rows about ``sleep`` and ``receive`` apply to a server that has casts or a ``terminate``. Any
+other server has already ended in such a wait.
+
+A wait without a timeout may be that of an idle worker for its next job, or a payment that is under
+way. otpy cannot tell which, so every such wait gets time. All waits of a node are timed
 concurrently, so twenty idle workers delay a stop no longer than one does.
 
 The server runs its ``terminate`` afterwards. The log names the callback, but the exit code of the
@@ -18,7 +21,7 @@ from logging import INFO, WARNING
 from math import inf
 from typing import TYPE_CHECKING
 
-from otpy.runtime._ending.deadline import LEAST_CALL_TIME, ChildTime
+from otpy.runtime._ending.deadline import CALL_TIME, LEAST_CALL_TIME, ChildTime
 from otpy.runtime._ending.term import has_lost_term
 from otpy.runtime.limits import described
 from otpy.runtime.logger import logger
@@ -37,9 +40,9 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.supervisor")
 CALL_IS_CUT = (
-    "%s is stopped in a call without a timeout, which has had no answer for %.1f s of the stop. "
-    "If it waits there for its next job, ask with gen_server.send_request instead, so that it "
-    "stops at once. If the call must finish, give it a timeout, and the child a longer shutdown="
+    "%s is stopped in a wait without a timeout, which has had no answer for %.1f s of the stop. "
+    "If it waits there for its next job, ask with gen_server.send_request and return, so that it "
+    "stops at once. If the wait must finish, give it a timeout, and the child a longer shutdown="
 )
 WAIT_IS_CUT = (
     "%s is stopped in the middle of a callback, which sleeps or waits for a message beyond the "
@@ -65,29 +68,32 @@ class OverdueWaits:
         callers: list[tuple[Process, ChildTime]] = []
         next_due = inf
         for proc, time in children:
-            if _is_in_endless_call(proc) and _may_be_cut(proc):
-                callers.append((proc, time))
-            elif (due := _end_of_pause(proc)) > now:
-                next_due = min(next_due, due)
-            else:
+            due = _end_of_pause(proc)
+            if due <= now:
                 LOG.log(WARNING if time.drains else INFO, WAIT_IS_CUT, described(proc))
                 proc.submit(CutShort(proc.pid))
+            elif _waits_forever(proc) and (due < inf or _is_in_stoppable_call(proc)):
+                callers.append((proc, time))
+            else:
+                next_due = min(next_due, due)
         return min(next_due, self._end_calls(callers, now)) if callers else next_due
 
     def _end_calls(self, callers: list[tuple[Process, ChildTime]], now: float) -> float:
         deadline = self._node.deadline
         procs = list(self._node.procs.values())
-        calls = [(proc.pid, proc.call_tag) for proc in procs if _is_in_endless_call(proc)]
+        calls = [(proc.pid, proc.call_tag) for proc in procs if _waits_forever(proc)]
         self._first_seen = {call: self._first_seen.get(call, now) for call in calls}
-        has_cleanup = deadline.has_cleanup(besides={proc for proc, _ in callers})
+        cleanup_time = deadline.cleanup_time(besides={proc for proc, _ in callers})
         next_due = inf
         for proc, time in callers:
             if (seen := self._first_seen.get((proc.pid, proc.call_tag))) is None:
                 continue  # the answer has just come
             if deadline.waits_for_tasks and not has_lost_term(proc):
-                due = time.end_of_call(seen, behaviour_of(proc).has_terminate, has_cleanup)
+                due = time.end_of_call(seen, behaviour_of(proc).has_terminate, cleanup_time)
             else:
                 due = min(seen + LEAST_CALL_TIME, time.end_by)
+            if due == inf and not _finishes_any_callback(proc):
+                due = seen + CALL_TIME  # an idle worker would hold the stop up for ever
             if due > now:
                 next_due = min(next_due, due)
             else:
@@ -97,12 +103,19 @@ class OverdueWaits:
         return next_due
 
 
-def _is_in_endless_call(proc: Process) -> bool:
-    return proc.waiting == REPLY and proc.deadline is None and proc.callee is not None
+def _waits_forever(proc: Process) -> bool:
+    return proc.server is not None and proc.waiting in (REPLY, RECEIVE) and proc.deadline is None
 
 
-def _may_be_cut(proc: Process) -> bool:
-    if proc.ending.phase == "overdue" or not proc.alive:
+def _finishes_any_callback(proc: Process) -> bool:
+    """Return whether a server has asked to get its shutdown as a message."""
+    loop = behaviour_of(proc)
+    return proc.trap_exit or (loop.parent is not None and loop.ends_in_order(loop.parent))
+
+
+def _is_in_stoppable_call(proc: Process) -> bool:
+    is_in_call = proc.waiting == REPLY and proc.callee is not None
+    if not is_in_call or proc.ending.phase == "overdue" or not proc.alive:
         return False
     return proc.ending.reason is not None or behaviour_of(proc).is_draining
 
