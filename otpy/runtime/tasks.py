@@ -68,7 +68,7 @@ MAX_NAMED_TASKS = 5  # in the warning below
 LEFTOVER_TASKS = (
     "%s: the stop has waited %.1f s for asyncio tasks that nobody ends, and cancels them now: %s. "
     "Start such work with task.start_link, so that it ends with its server. If a task belongs to a "
-    "client, close the client in terminate, and give the server's class terminate_on_shutdown=True"
+    "client, close the client in terminate"
 )
 ARM_DELAY = 0.05  # seconds for which the wait of a temporary process needs no timer of its own
 MAX_SEARCHED_AWAITABLES = 1_000  # objects that are searched for the thread jobs of a task

@@ -169,6 +169,14 @@ class Isolated(Server, isolated=True):
     pass
 
 
+class Abrupt(Server, terminate_on_shutdown=False):
+    pass
+
+
+class IsolatedAbrupt(Abrupt, isolated=True):
+    pass
+
+
 class Trapping(Server):
     def init(self, arg):
         process.flag(trap_exit=True)
@@ -227,6 +235,7 @@ def of_kind(base, kind):
 
 BASES = {
     "server": Server,
+    "abrupt": Abrupt,
     "trapping": Trapping,
     "ticking": Ticking,
     "leader": Leading,
@@ -235,6 +244,7 @@ BASES = {
 }
 CLASSES = {(name, kind): of_kind(base, kind) for name, base in BASES.items() for kind in KINDS[:3]}
 CLASSES["server", "isolated"] = Isolated
+CLASSES["abrupt", "isolated"] = IsolatedAbrupt
 
 
 def spec_of(behaviour, kind):

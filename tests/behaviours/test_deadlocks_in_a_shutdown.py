@@ -40,11 +40,14 @@ class Runs(GenServer, shutdown="infinity"):
         fn()
 
 
-@pytest.mark.parametrize("nested", [False, True])
+@pytest.mark.parametrize(("behaviour", "nested"), [("server", False), ("abrupt", True)])
 @pytest.mark.parametrize(("kind", "way"), CIRCLES)
-def test_a_child_that_calls_a_stopping_ancestor_ends_with_a_warning(request, kind, way, nested):
+def test_a_child_that_calls_a_stopping_ancestor_ends_with_a_warning(
+    request, kind, way, behaviour, nested
+):
     def body(kind):
-        assert stop_during(begin("server", kind, f"call, {way}", nested=nested)) == ["shutdown"]
+        seen = stop_during(begin(behaviour, kind, f"call, {way}", nested=nested))
+        assert seen == (["terminate", "shutdown"] if behaviour == "server" else ["shutdown"])
 
     with capture_log(logging.WARNING) as log:
         run_as(kind, request, body)
@@ -64,7 +67,7 @@ def test_the_call_may_be_older_than_the_shutdown(request, kind):
         top = process.whereis("top")
         eventually(lambda: process.info(top, "message_queue_len")["message_queue_len"])
         process.exit(last, "kill")
-        assert ending(pid) == ["shutdown"]
+        assert ending(pid) == ["terminate", "shutdown"]
         task.await_(stopping, LONG)
 
     run_as(kind, request, body)
@@ -76,7 +79,7 @@ def test_a_child_may_ask_for_its_own_end(request, kind, job):
     def body(kind):
         pid = begin("server", kind, f"call, {job}")
         gen_server.cast("gate", None)
-        assert ending(pid) == ["shutdown"]
+        assert ending(pid) == ["terminate", "shutdown"]
 
     with capture_log(logging.WARNING) as log:
         run_as(kind, request, body)

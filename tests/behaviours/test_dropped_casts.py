@@ -40,8 +40,8 @@ pytestmark = pytest.mark.usefixtures("as_in_production")
 SUPERVISORS = [static, elected, dynamic, in_horde]
 
 
-class Mailer(GenServer):
-    """Takes a second for each mail, in a wait that a shutdown does not interrupt."""
+class Mailer(GenServer, terminate_on_shutdown=False):
+    """Takes a second for each mail, and leaves the waiting mails when it is stopped."""
 
     def init(self, name):
         process.register(self_pid(), name if isinstance(name, str) else "mailer")
@@ -134,7 +134,7 @@ def test_every_supervisor_counts_the_casts_of_an_orderly_stop(caplog, start, cls
     simulate(start, cls, lambda _: fill(), supervisor.stop)
     (text,) = warnings_in(caplog)
     assert f"has stopped a child, dropping 5 unhandled casts to {__name__}.{cls.__name__}. " in text
-    assert "trap_exit=True" in text
+    assert "shutdown=" in text
     assert len(caplog.records) == 1
 
 
@@ -278,12 +278,6 @@ def test_what_was_told_to_a_pykka_actor_counts(start_supervised, caplog):
 
 
 # Programs that lose nothing.
-
-
-@pytest.mark.parametrize("start", [*SUPERVISORS, as_key])
-def test_the_remedy_works(caplog, start):
-    simulate(start, TrappingMailer, lambda _: fill(), supervisor.stop)
-    assert "dropping" not in caplog.text
 
 
 @pytest.mark.parametrize("start", SUPERVISORS)

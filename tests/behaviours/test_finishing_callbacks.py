@@ -1,4 +1,4 @@
-"""A shutdown lets a callback finish that waits for an answer; the rest is as in OTP."""
+"""A shutdown lets a callback finish that waits for an answer."""
 
 import logging
 import threading
@@ -35,7 +35,7 @@ from tests.behaviours.finishing import (
     stop_during,
 )
 
-TERMINATES = ("trapping", "ticking", "leader", "key")
+WITHOUT_TERMINATE = ("abrupt", "machine", "agent", "pykka")
 CHILDREN = [
     *((behaviour, kind) for behaviour in (*BASES, "pool", "key") for kind in KINDS),
     *(("agent", kind) for kind in KINDS if "async" not in kind),
@@ -61,7 +61,7 @@ def check_finishes(behaviour, job, kind):
     pid = begin(behaviour, kind, job)
     if job != "gather":
         await_waiting(pid)
-    last = ["terminate"] if behaviour in TERMINATES else []
+    last = [] if behaviour in WITHOUT_TERMINATE else ["terminate"]
     assert stop_during(pid, job) == ["finished", *last, "shutdown"]
 
 
@@ -81,9 +81,9 @@ def test_a_callback_that_awaits_something_of_asyncio_finishes(request, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_the_next_message_is_not_handled(request, kind):
+def test_an_abrupt_server_handles_no_further_message(request, kind):
     def body(kind):
-        pid = begin("server", kind, "call")
+        pid = begin("abrupt", kind, "call")
         gen_server.cast(pid, "call")
         assert stop_during(pid) == ["finished", "shutdown"]
 
@@ -92,9 +92,9 @@ def test_the_next_message_is_not_handled(request, kind):
 
 @pytest.mark.parametrize("job", ["sleep", "receive", "call, sleep", "await_, receive"])
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_callback_ends_at_once_in_sleep_and_receive(request, kind, job):
+def test_an_abrupt_server_ends_at_once_in_sleep_and_receive(request, kind, job):
     def body(kind):
-        pid = begin("server", kind, job)
+        pid = begin("abrupt", kind, job)
         await_waiting(pid)
         assert stop_during(pid) == ["shutdown"]
 
@@ -103,7 +103,7 @@ def test_a_callback_ends_at_once_in_sleep_and_receive(request, kind, job):
 
 def test_a_green_callback_that_only_yields_ends_at_once(request):
     def body(kind):
-        assert stop_during(begin("server", kind, "sleep(0)")) == ["shutdown"]
+        assert stop_during(begin("abrupt", kind, "sleep(0)")) == ["shutdown"]
 
     run_as("green", request, body)
 
@@ -127,7 +127,7 @@ def test_a_callback_whose_server_has_stopped_ends_with_a_warning(request, kind):
         await_shutdown(pid)
         process.unlink(process.whereis("gate"))
         gen_server.stop("gate", "shutdown")
-        assert ending(pid) == ["shutdown"]
+        assert ending(pid) == ["terminate", "shutdown"]
         task.await_(stopping, LONG)
 
     with capture_log(logging.WARNING) as log:
@@ -161,7 +161,7 @@ def test_a_call_with_wait_is_answered_by_a_continuation_that_sleeps(request, kin
 def test_a_producer_without_events_ends_in_its_next_sleep(request, kind):
     def body(kind):
         await_waiting(pid := begin("stage", kind, "call, sleep"))
-        assert stop_during(pid) == ["shutdown"]
+        assert stop_during(pid) == ["terminate", "shutdown"]
 
     run_as(kind, request, body)
 
@@ -210,8 +210,9 @@ def test_a_green_holder_of_a_name_ends_when_the_thread_of_its_task_does(node):
     ("job", "words"),
     [("await_, multi_call, retries", ["finished"]), ("call, sleep", []), ("call, top", [])],
 )
-def test_an_isolated_server_follows_the_same_rule(request, job, words):
+@pytest.mark.parametrize(("behaviour", "last"), [("server", ["terminate"]), ("abrupt", [])])
+def test_an_isolated_server_follows_the_same_rule(request, job, words, behaviour, last):
     def body(kind):
-        assert stop_during(begin("server", kind, job)) == [*words, "shutdown"]
+        assert stop_during(begin(behaviour, kind, job)) == [*words, *last, "shutdown"]
 
     run_as("isolated", request, body)

@@ -216,4 +216,4 @@ def test_the_stop_of_a_node_names_the_tasks_that_it_cancels(caplog, start, named
     node.stop(0.2 if named else 60)
     warnings = [text for text in warnings_in(caplog) if "cancels them" in text]
     assert len(warnings) == bool(named)
-    assert all(re.search(f"{named}.*terminate_on_shutdown=True", text) for text in warnings)
+    assert all(re.search(f"{named}.*close the client in terminate", text) for text in warnings)

@@ -1,4 +1,4 @@
-"""The class option ``terminate_on_shutdown``, and the line that a stop logs without it."""
+"""A supervisor's stop runs ``terminate``, unless the class has ``terminate_on_shutdown=False``."""
 
 import asyncio
 import types
@@ -29,6 +29,7 @@ from otpy import (
 from otpy.election.memory import Memory, MemoryServer
 from otpy.testing import assert_receive, refute_received
 
+pytestmark = pytest.mark.usefixtures("node")
 WAIT = 60.0
 
 
@@ -53,6 +54,10 @@ class Writer(Server, terminate_on_shutdown=True):
     pass
 
 
+class Quitter(Server, terminate_on_shutdown=False):
+    pass
+
+
 class GreenServer(Server, green=True):
     pass
 
@@ -71,6 +76,10 @@ class Isolated(Server, isolated=True):
 
 
 class IsolatedWriter(Isolated, terminate_on_shutdown=True):
+    pass
+
+
+class IsolatedQuitter(Isolated, terminate_on_shutdown=False):
     pass
 
 
@@ -115,8 +124,10 @@ every_class = pytest.mark.parametrize("base", [*SERVERS, Machine, GreenMachine, 
 
 
 def asking(base, value=True):
+    if value is None:
+        return base
     if base is Isolated:
-        return IsolatedWriter  # another OS process has to import it
+        return IsolatedWriter if value else IsolatedQuitter  # another OS process has to import it
     return types.new_class("Writer", (base,), {"terminate_on_shutdown": value})
 
 
@@ -130,25 +141,16 @@ def started():
     return process.receive(tuple, where=lambda one: one[0] == "started", timeout=WAIT)[1]
 
 
-def skipped(caplog):
-    return [one for one in caplog.records if "without running its terminate" in one.message]
-
-
-@pytest.fixture(autouse=True)
-def _log(caplog, node):
-    caplog.set_level("INFO", "otpy")
-
-
 @pytest.mark.every_case
 @every_class
-def test_a_stop_runs_terminate_after_the_earlier_casts(caplog, base):
-    tree, pid = start((asking(base), self_pid()))
+@pytest.mark.parametrize("value", [None, True])
+def test_a_stop_runs_terminate_after_the_earlier_casts(base, value):
+    tree, pid = start((asking(base, value), self_pid()))
     gen_server.cast(pid, "wait")
     gen_server.cast(pid, "written")
     supervisor.stop(tree)
     assert_receive("written")
     assert_receive(("terminated", "shutdown"))
-    assert skipped(caplog) == []
 
 
 @every_class
@@ -164,13 +166,9 @@ def test_the_crash_of_a_linked_process_still_ends_the_server(base):
 
 
 @every_class
-def test_without_the_option_a_stop_says_once_that_it_skips_terminate(caplog, base):
-    for _ in range(2):
-        supervisor.stop(start((base, self_pid()))[0])
+def test_false_skips_terminate(base):
+    supervisor.stop(start((asking(base, False), self_pid()))[0])
     refute_received(("terminated", "shutdown"))
-    [line] = skipped(caplog)
-    assert line.levelname == "INFO"
-    assert f"class {base.__name__}(..., terminate_on_shutdown=True)" in line.message
 
 
 def below_dynamic_supervisor(child):
@@ -195,16 +193,15 @@ def below_pool(child):
 
 
 @pytest.mark.every_case
-@pytest.mark.parametrize("is_asked", [True, False])
+@pytest.mark.parametrize("value", [None, True, False])
 @pytest.mark.parametrize(
     "below", [below_dynamic_supervisor, below_horde, below_election, below_pool]
 )
-def test_every_kind_of_supervisor_runs_terminate_or_says_so(caplog, below, is_asked):
-    tree = below((Writer if is_asked else Server, self_pid()))
+def test_every_kind_of_supervisor_runs_terminate_unless_told_not_to(below, value):
+    tree = below(({None: Server, True: Writer, False: Quitter}[value], self_pid()))
     started()
     supervisor.stop(tree)
-    (assert_receive if is_asked else refute_received)(("terminated", "shutdown"))
-    assert len(skipped(caplog)) == (not is_asked)
+    (refute_received if value is False else assert_receive)(("terminated", "shutdown"))
 
 
 class Trapping(Server):
@@ -223,19 +220,9 @@ class TickingStage(Stage, Ticking):
 
 
 @pytest.mark.parametrize("cls", [Trapping, Ticking, TickingStage])
-def test_a_server_that_runs_terminate_anyway_gets_no_line(caplog, cls):
+def test_a_server_that_gets_the_shutdown_as_a_message_runs_terminate(cls):
     supervisor.stop(start((cls, self_pid()))[0])
     assert_receive(("terminated", "shutdown"))
-    assert skipped(caplog) == []
-
-
-def test_a_class_without_terminate_or_with_false_gets_no_line(caplog):
-    class Plain(GenServer):
-        pass
-
-    supervisor.stop(supervisor.start_link([Plain, (asking(Writer, False), self_pid())]))
-    refute_received(("terminated", "shutdown"))
-    assert skipped(caplog) == []
 
 
 def test_the_report_of_a_terminate_that_lacks_a_parameter_names_it(caplog, node):
@@ -251,11 +238,11 @@ def test_the_report_of_a_terminate_that_lacks_a_parameter_names_it(caplog, node)
 
 
 def test_a_subclass_inherits_the_option():
-    class Heir(Writer):
+    class Heir(Quitter):
         pass
 
     supervisor.stop(start((Heir, self_pid()))[0])
-    assert_receive(("terminated", "shutdown"))
+    refute_received(("terminated", "shutdown"))
 
 
 @pytest.mark.parametrize(

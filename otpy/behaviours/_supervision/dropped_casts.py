@@ -17,9 +17,9 @@ from otpy.runtime.reports import with_report
 LOG = logger("otpy.supervisor")
 MAX_NAMED = 5  # kinds of children that one line lists at most
 REMEDY = (
-    "To handle the casts that arrive before its stop, a server needs enough time (shutdown=), and "
-    "the class option terminate_on_shutdown=True or process.flag(trap_exit=True) in init. Later "
-    "casts are still dropped, so list their senders after the server, or use calls"
+    "A server handles the casts that have arrived before its stop, as far as its shutdown= time "
+    "and the deadline allow. It drops later casts, so list their senders after the server. It also "
+    "drops them in a restart after a crash, so use calls for requests that must not be lost"
 )
 
 # The specification of each stopped child that has left casts unhandled, and the number of those.

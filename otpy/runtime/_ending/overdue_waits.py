@@ -69,12 +69,12 @@ class OverdueWaits:
         next_due = inf
         for proc, time in children:
             due = _end_of_pause(proc)
-            if due <= now:
+            if due is not None and due <= now:
                 LOG.log(WARNING if time.drains else INFO, WAIT_IS_CUT, described(proc))
                 proc.submit(CutShort(proc.pid))
-            elif _waits_forever(proc) and (due < inf or _is_in_stoppable_call(proc)):
+            elif _waits_forever(proc) and (due is not None or _is_in_stoppable_call(proc)):
                 callers.append((proc, time))
-            else:
+            elif due is not None:
                 next_due = min(next_due, due)
         return min(next_due, self._end_calls(callers, now)) if callers else next_due
 
@@ -114,18 +114,18 @@ def _finishes_any_callback(proc: Process) -> bool:
 
 
 def _is_in_stoppable_call(proc: Process) -> bool:
-    is_in_call = proc.waiting == REPLY and proc.callee is not None
+    is_in_call = proc.waiting == REPLY and proc.call_tag not in (0, proc.offload_tag)
     if not is_in_call or proc.ending.phase == "overdue" or not proc.alive:
         return False
     return proc.ending.reason is not None or behaviour_of(proc).is_draining
 
 
-def _end_of_pause(proc: Process) -> float:
-    """Return when the ``sleep`` or ``receive`` of a callback must end; infinity if it need not."""
+def _end_of_pause(proc: Process) -> float | None:
+    """Return when the ``sleep`` or ``receive`` of a callback must end; None if it need not."""
     mode, wakes_at = proc.waiting, proc.deadline
     if mode not in (SLEEP, RECEIVE) or proc.is_for_answer(mode) or proc.ending.phase != "asked":
-        return inf
+        return None
     if (cutoff := behaviour_of(proc).end_of_pauses()) is None:
-        return inf
+        return None
     is_hopeless = mode == SLEEP and (wakes_at is None or wakes_at >= cutoff)
     return -inf if is_hopeless else cutoff
