@@ -10,7 +10,7 @@ a restart.
 
 **A supervisor answers no calls while it stops a child.** A child that is waiting for its own
 supervisor at that moment, even through other processes, would therefore deadlock. otpy ends such a
-child, and logs a warning. If the child is one that runs ``terminate`` in a shutdown, its call
+child, and logs a warning. If the child traps exits, has ``every=`` or is a ``Leader``, its call
 raises ``CallExit`` instead. otpy cannot detect the deadlock if the wait leads through another node,
 a pool, or a thread or asyncio task of your own. The deadlock then lasts for the child's
 ``shutdown`` time.

@@ -193,7 +193,7 @@ class Connection(GenServer[Closable | None], restart="temporary"):
     """The process that is lent. It has its own thread, so ``connect()`` and its use may block."""
 
     def init(self, options: Options) -> InitResult[Closable | None]:
-        process.flag(trap_exit=True)  # else its supervisor would end it without ``terminate``
+        process.flag(trap_exit=True)  # so that ``terminate`` runs even if the supervisor is killed
         return Ok(None, continue_=options)
 
     def handle_continue(self, options: Options, state: Closable | None) -> Next[Closable | None]:

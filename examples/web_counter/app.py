@@ -14,7 +14,7 @@ from otpy import CallExit, GenServer, Ok, Pid, Reply, aio, asgi, gen_server
 LOG = logging.getLogger("uvicorn.error")
 
 
-class Journal(GenServer[list[int]], terminate_on_shutdown=True):
+class Journal(GenServer[list[int]]):
     """Keeps what the counter gave out; it may block, it has a thread of its own."""
 
     @classmethod
@@ -36,7 +36,7 @@ class Journal(GenServer[list[int]], terminate_on_shutdown=True):
         LOG.info("journal closed with %d entries: %s", len(given), reason)
 
 
-class Counter(GenServer[int], terminate_on_shutdown=True):
+class Counter(GenServer[int]):
     """Counts. It runs on the web server's event loop, because its requests are async."""
 
     @classmethod

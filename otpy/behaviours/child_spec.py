@@ -126,16 +126,15 @@ class ChildSpec(DataClass, frozen=True):
       ``process.blocking``.
     - A callback also finishes if it waits outside otpy, for example in ``time.sleep``, in
       ``asyncio.sleep`` or on a socket. An async callback is not cancelled.
-    - A callback that waits in ``process.sleep`` or ``process.receive`` ends there. But if a caller
-      with ``wait=True`` is waiting for its reply, the callback may finish, because that request
-      could not be sent to a successor any more.
-    - Suppose that a callback asks a queue server for its next job, in a call with ``timeout=None``.
-      If the queue server has left the call unanswered and is idle, otpy ends the callback after
-      half a second, so that idle workers do not delay the stop. ``gen_server.call`` has the
-      conditions.
-    - Some servers always finish their callback, wherever it waits: a server that traps exits or has
-      ``every=``, a ``Leader``, the server of a key in a horde, and a Pykka actor. They then handle
-      the messages that arrived before the shutdown, and run ``terminate`` or Pykka's ``on_stop``.
+    - A server then handles the messages that arrived before the shutdown, if a cast is among them
+      or if it has a ``terminate``. ``GenServer.terminate`` has the rules.
+    - The callbacks of such a server may also wait in ``process.sleep`` or ``process.receive``, for
+      as long as there is time. Any other server ends in these waits. But if a caller with
+      ``wait=True`` is waiting for its reply, the callback may finish, because that request could
+      not be sent to a successor any more.
+    - A call with ``timeout=None`` gets a limited time, which ``gen_server.call`` describes.
+    - Some servers never end in ``sleep`` or ``receive``: a server that traps exits or has
+      ``every=``, a ``Leader``, the server of a key in a horde, and a Pykka actor.
     - A ``Task`` or a plain function ends as soon as it waits in any otpy function. If it is a
       coroutine, it is cancelled. An isolated ``Task`` can get a ``stop_signal`` instead.
 

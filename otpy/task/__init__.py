@@ -36,7 +36,7 @@ def look_up(caller, item):
     gen_server.reply(caller, 30)
 
 
-class Prices(GenServer, name="prices", terminate_on_shutdown=True):
+class Prices(GenServer, name="prices"):
     def init(self, arg):
         self.tasks = []
         return Ok(None)

@@ -141,7 +141,7 @@ def test_a_long_backlog_leaves_time_for_terminate(caplog, cls, stop):
 
 def test_a_longer_shutdown_time_is_used():
     seconds_to_stop(static, supervisor.child_spec(Journal, shutdown=30), lambda: send(20, 1))
-    assert DONE == [*[1] * 20, "flushed"]
+    assert (DONE.count(1), DONE[-1]) == (20, "flushed")
 
 
 def test_a_sleep_that_outlasts_the_limit_ends_at_once_and_terminate_runs(caplog):

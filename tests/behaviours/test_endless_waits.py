@@ -1,4 +1,4 @@
-"""A stop gives a callback that waits without a timeout the time of saved tasks, and then ends it."""
+"""A stop gives a callback that waits without a timeout the time of saved tasks, then ends it."""
 
 import pytest
 
@@ -97,7 +97,8 @@ def test_a_call_that_is_answered_in_time_finishes(caplog, kind, answer_time, shu
 def test_idle_workers_share_one_wait_and_the_rest_stops_in_order(caplog, kind):
     children = [Flusher, Queue, *workers(kind, 20)]
     assert seconds_to_stop(children, lambda: None, stop_without_loss(8)) < 6
-    assert DONE == ["closed"] * (20 if issubclass(kind, ClosingWorker) else 0) + ["flushed"]
+    assert DONE[-1] == "flushed"
+    assert DONE.count("closed") == (20 if issubclass(kind, ClosingWorker) else 0)
     assert ["without a timeout" in text for text in warnings_in(caplog)] == [True] * 20
 
 
