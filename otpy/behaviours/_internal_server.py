@@ -42,6 +42,8 @@ class InternalServer(GenServer[S], NotesStop, kernel=True):
     # name as the supervisor.
     _otpy_reports_as: str | None = None
     _otpy_pool_size: int | None = None  # the number of its children that share the cores
+    # True if the end of a script must stop this supervisor to run the ``terminate`` of a child.
+    _otpy_stops_as_a_whole: ClassVar[bool] = False
     is_stopping = False  # True while a supervisor stops all its children, because it ends
     _plain_starter: str | None = None  # the plain thread or task that has started a supervisor
     _belongs_to_script = False  # True for a supervisor whose starter is not a process of its own

@@ -87,9 +87,32 @@ def test_a_chain_of_casts_is_saved(run, tmp_path, end):
     assert [decode(state) for (state,) in rows] == [1, 1, 1]
 
 
-def test_save_state_runs_but_terminate_does_not(run):
-    ended = run("Own.terminate = print; start(); horde.call('h', (Own, 0), None)")
+def test_save_state_runs(run):
+    ended = run("start(); horde.call('h', (Own, 0), None)")
     assert (ended.stdout, ended.stderr) == ("saved 1\n", "")
+
+
+CLOSING = """
+class Closing(Count):
+    def terminate(self, reason, count):
+        os.write(1, f"{self.key} {reason} {count}\\n".encode())
+"""
+
+
+@pytest.mark.parametrize("store", ["'sqlite:///keys.db'", None])
+def test_the_terminate_of_each_key_follows_its_casts(run, store):
+    ended = run(f"{CLOSING}supervisor.start_link(tree({store})); cast(Closing)")
+    assert sorted(ended.stdout.splitlines()) == [f"{key} shutdown 1" for key in range(3)]
+    assert "has lost" not in ended.stderr
+
+
+def test_a_child_of_a_horde_runs_terminate_and_does_not_restart(run):
+    source = """
+from otpy.horde import dynamic_supervisor
+dynamic_supervisor.start_child(dynamic_supervisor.start_link(name="h") and "h", (Closing, 0))
+"""
+    ended = run(CLOSING + source)
+    assert (ended.stdout, ended.stderr) == ("0 shutdown 0\n", "")
 
 
 def test_ticks_do_not_hold_up_the_end(run):

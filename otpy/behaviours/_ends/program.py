@@ -47,10 +47,6 @@ class Work(Protocol):
         """Return whether this work includes the casts to a server."""
         ...
 
-    def stops(self, loop: BehaviourLoop) -> bool:
-        """Return whether only the subject may stop a server."""
-        ...
-
 
 # Functions that return a subject's work on a node, or None if it has none. Hordes add one.
 SUBJECTS: list[Callable[[Node], Work | None]] = []
@@ -116,9 +112,6 @@ class NodeAtExit:
     def _awaits_casts_of(self, loop: BehaviourLoop) -> bool:
         return not (self.is_test or any(work.tracks_casts_of(loop) for work in self.works))
 
-    def _may_stop(self, loop: BehaviourLoop) -> bool:
-        return not (self.is_test or any(work.stops(loop) for work in self.works))
-
     def _end_of_wait(self, began: float) -> float:
         """Return when a wait must end. One that follows a timeout at once gets no more time."""
         return began + min(EXIT_TIME, began - self.timed_out_at)
@@ -149,7 +142,7 @@ class NodeAtExit:
             self._wait_until(until)
             until += TERMINATE_TIME
             with suppress(NodeStopped, ProcessExit), self.node.attached():  # if the node stops
-                if self.ending.terminate(self._may_stop, until):
+                if self.ending.terminate(lambda _: not self.is_test, until):
                     self._wait_until(until)
         finally:  # report the losses even if Ctrl-C interrupts the wait
             if self.node.state == "running":

@@ -2,7 +2,8 @@
 
 Rules:
 
-- Only a server with its own ``terminate`` is stopped, so no other process can delay the end.
+- Only a server with its own ``terminate`` is stopped, so no other process can delay the end. If it
+  belongs to a horde, this node's part of the horde stops with it.
 - The order is that of a stop of the whole tree: the latest child first, and the children of a
   dynamic supervisor together. A server comes before the processes that it has started, because its
   ``terminate`` may use them.
@@ -59,14 +60,15 @@ class Ending:
         now = self.node.clock.now
         loops = [proc.server for proc in list(self.node.procs.values())]
         found = [x for x in loops if isinstance(x, BehaviourLoop) and _needs_stop(x)]
-        for group in _in_order([loop for loop in found if is_wanted(loop)]):
+        self._asked = [loop for loop in found if is_wanted(loop)]
+        stopped = list(dict.fromkeys(map(_stopped_for, self._asked)))
+        for group in _in_order(stopped):
             seconds = max(0.0, until - now()) / 2  # one that hangs leaves time for the others
-            self._asked += group
             for loop in group:
                 _ask_to_stop(loop, seconds)
             self._await(group, now() + seconds)
-        self._await(self._asked, until)
-        return bool(self._asked)
+        self._await(stopped, until)
+        return bool(stopped)
 
     def _await(self, loops: list[BehaviourLoop], until: float) -> None:
         with suppress(ReceiveTimeout):
@@ -86,8 +88,16 @@ class Ending:
 
 
 def _needs_stop(loop: BehaviourLoop) -> bool:
-    is_able = loop.finishes_on_shutdown and may_finish(loop) and can_run(loop.proc)
-    return is_able and loop.has_terminate
+    return not loop.is_internal and loop.has_terminate and may_finish(loop) and can_run(loop.proc)
+
+
+def _stopped_for(loop: BehaviourLoop) -> BehaviourLoop:
+    """Return the server to stop so that the ``terminate`` of ``loop`` runs."""
+    for proc in above(loop.proc):
+        upper: Any = behaviour_of(proc)
+        if upper.supervises and upper.module._otpy_stops_as_a_whole:
+            loop = upper
+    return loop
 
 
 def _ask_to_stop(loop: BehaviourLoop, seconds: float) -> None:

@@ -1,14 +1,12 @@
 """What durable servers have to finish when a program exits with running nodes: casts and saves.
 
-They are not stopped, so their ``terminate`` does not run. ``behaviours/_ends/program.py`` waits for
-this work together with that of all other servers.
+``behaviours/_ends/program.py`` waits for this work together with that of all other servers.
 """
 
 from functools import partial
 
 from otpy.behaviours._ends.program import SUBJECTS
 from otpy.behaviours._loop import BehaviourLoop
-from otpy.horde._children.local_child import ChildLoop
 from otpy.horde._hosting.unfinished import POLL_INTERVAL, UnfinishedCasts, saved_loops
 from otpy.horde._key.durable_loop import DurableLoop
 from otpy.horde._key.horde import Hordes
@@ -41,9 +39,6 @@ class _WorkBeforeExit:
 
     def tracks_casts_of(self, loop: BehaviourLoop) -> bool:
         return isinstance(loop, DurableLoop)
-
-    def stops(self, loop: BehaviourLoop) -> bool:
-        return isinstance(loop, ChildLoop)
 
     def is_unfinished(self) -> bool:
         self.casts = UnfinishedCasts(self.node, self._may_arrive)
