@@ -57,7 +57,6 @@ class LocalHorde(Member):
         # replicated map. ``_hosting/host.py`` explains which keys need an entry.
         self.keys = keys = dict[bytes, LocalKey]()
         self.local_keys: dict[Key, LocalKey] = {}  # all keys on this node, with or without an entry
-        self.key_types: dict[type, set[type]] = {}  # by class, the types of its keys so far
         self.resting = resting = OrderedDict[bytes, Moved]()
         self.directory = Directory(
             me.pid, self.replica.map, lambda: [*keys, *resting], self.liveness.timeout

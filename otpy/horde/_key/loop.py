@@ -37,7 +37,6 @@ from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.movable import check_changed_state, is_checked, why_unmovable
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.state_warnings import check_taken_over
-from otpy.horde._key.twins import check_twin
 from otpy.horde._routing.key_values import (
     DELETED,
     HAND_OFF,
@@ -193,7 +192,6 @@ class KeyLoop(ChildLoop):
         if not issubclass(type_of(result), Ok):
             return self.complete(Loop.init_done, self, result)  # fails the start
         self.is_blank = not inherited
-        check_twin(self.horde, self.child)
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
             check_taken_over(self.horde, self.child[0], inherited[0], self.state)
