@@ -113,6 +113,7 @@ def test_an_alarm_or_a_task_whose_row_keeps_failing_backs_off(
     def function(order):
         if fault is RuntimeError and fails(order.get("status")):
             raise fault
+        return None  # noqa: RET501
 
     def refusing(table, writes):
         if writes[0].child[0] is Thing and fails(status_in(writes[0])):

@@ -1,4 +1,4 @@
-"""``horde.Row`` warns of a function that may return None by accident."""
+"""``horde.Row`` refuses a function that may return None by accident."""
 
 import runpy
 from functools import cache, partial
@@ -6,7 +6,7 @@ from textwrap import indent
 
 import pytest
 
-from otpy import horde
+from otpy import BadArgument, horde
 
 FORGETFUL = [
     "{'a': x}",
@@ -22,6 +22,9 @@ FORGETFUL = [
     "match x:\n case _ if y: return {}",
     "match x:\n case 1: pass\n case _: return {}",
     "def inner(): return {}",
+    "dict(a=x)",
+    "with contextlib.suppress(KeyError): return x['a']",
+    "while True:\n for y in x: pass\n else: break",
 ]
 EXPLICIT = [
     "if x: return None\nreturn {}",
@@ -34,15 +37,27 @@ EXPLICIT = [
     "match x:\n case 1: return {}\n case _: typing.assert_never(x)",
     "if x: return {}\nassert False",
     "def inner(): return\nreturn {}",
+    "match x:\n case 1: return {}\nraise AssertionError",
+    "while 1:\n for y in x: break\n if x: return {}",
+    "try: return {}\nexcept* KeyError: raise",
 ]
 
 
-@pytest.mark.parametrize("body", FORGETFUL + EXPLICIT)
-def test_only_a_path_without_a_value_gets_a_warning(tmp_path, caplog, body):
+def defined(tmp_path, body):
     path = tmp_path / "orders.py"
     path.write_text(f"def columns(x):\n{indent(body, '    ')}\n")
-    horde.Row("orders", runpy.run_path(str(path))["columns"])
-    assert caplog.text.count(f"columns ({path}:1) can end without") == (body in FORGETFUL)
+    return runpy.run_path(str(path))["columns"]
+
+
+@pytest.mark.parametrize("body", FORGETFUL)
+def test_a_path_without_a_value_is_refused(tmp_path, body):
+    with pytest.raises(BadArgument, match=r"columns \(.*orders.py:1\) can end without"):
+        horde.Row("orders", defined(tmp_path, body))
+
+
+@pytest.mark.parametrize("body", EXPLICIT)
+def test_a_function_that_always_returns_or_raises_is_accepted(tmp_path, body):
+    horde.Row("orders", defined(tmp_path, body))
 
 
 class Columns:
@@ -56,16 +71,15 @@ that is not indented"""
         pass
 
 
-def test_the_function_is_found_behind_other_callables(caplog):
+def test_the_function_is_found_behind_other_callables():
     functions = [Columns(), Columns().__call__, partial(Columns.__call__, None), Columns.decorated]
     for function in functions:
-        horde.Row("orders", function)
-    assert caplog.text.count("row from the table orders") == len(functions)
+        with pytest.raises(BadArgument, match="can end without"):
+            horde.Row("orders", function)
 
 
-def test_a_lambda_or_a_function_without_source_gets_no_warning(caplog):
+def test_a_lambda_or_a_function_without_source_is_accepted():
     scope = {}
     exec("def columns(x): pass", scope)
     for function in (scope["columns"], dict, vars, lambda order: None):
         horde.Row("orders", function)
-    assert "horde.Row" not in caplog.text

@@ -1,21 +1,22 @@
-"""The warning about a user's function that may return None by accident, which deletes its row.
+"""Refuses a row's function that may return None by accident, which would delete the row.
 
-The check reads the function's source. It only logs, and never decides what happens to a row.
+The check reads the source, because ``return None`` and a missing return have the same bytecode.
+Without the source, a function is taken as it is.
 """
 
 import ast
 import inspect
+from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
+from otpy.terms.errors import BadArgument
 
-LOG = logger("otpy.horde")
+LOOPS = (ast.For, ast.While)
 
 
-def warn_of_missing_return(table: str, function: Any) -> None:
-    """Warn if a function can reach its end or has a bare ``return``."""
+def check_returns(function: Any) -> None:
+    """Raise ``BadArgument`` if a function can reach its end or has a bare ``return``."""
     try:
         code = _underlying(function).__code__
         source = inspect.getsource(code)
@@ -30,15 +31,11 @@ def warn_of_missing_return(table: str, function: Any) -> None:
     except Exception:  # noqa: BLE001 - it is a lambda, or its source is missing or has changed
         return
     if not is_explicit:
-        LOG.warning(
-            "The function %s (%s:%d) can end without returning a value. horde.Row then deletes the "
-            "server's row from the table %s. Return a dict on every path, or write `return None` "
-            "where the server should have no row",
-            code.co_name,
-            code.co_filename,
-            code.co_firstlineno,
-            table,
-            extra=warning_named("row_function_without_return"),
+        raise BadArgument(
+            f"horde.Row: {code.co_name} ({code.co_filename}:{code.co_firstlineno}) can end without "
+            "returning a value, which would delete the server's row. Return a dict on every path, "
+            "and write `return None` where the server should have no row. If no state can reach "
+            "the end, as after a complete `match`, end the function with `raise AssertionError`"
         )
 
 
@@ -74,16 +71,17 @@ def _goes_on(statement: ast.stmt) -> bool:
         case ast.If():
             return _reaches_end(statement.body) or _reaches_end(statement.orelse)
         case ast.With():
-            return _reaches_end(statement.body)
-        case ast.Try():
+            managers = (ast.unparse(one.context_expr).partition("(")[0] for one in statement.items)
+            return _reaches_end(statement.body) or any(x.endswith("suppress") for x in managers)
+        case ast.Try() | ast.TryStar():
             paths = [statement.body + statement.orelse, *(one.body for one in statement.handlers)]
             return any(map(_reaches_end, paths)) and _reaches_end(statement.finalbody)
         case ast.Match(cases=cases):
             return not _matches_all(cases[-1]) or any(_reaches_end(one.body) for one in cases)
-        case ast.While(test=ast.Constant(value=True)):
-            return _has_break(statement)
+        case ast.While(test=ast.Constant(value=value)) if value:
+            return _has_break(statement.body)
         case ast.While() | ast.For():
-            return _has_break(statement) or _reaches_end(statement.orelse)
+            return _has_break(statement.body) or _reaches_end(statement.orelse)
         case _:
             return True
 
@@ -92,5 +90,10 @@ def _matches_all(case: ast.match_case) -> bool:
     return isinstance(case.pattern, ast.MatchAs) and not (case.pattern.pattern or case.guard)
 
 
-def _has_break(loop: ast.stmt) -> bool:
-    return any(isinstance(one, ast.Break) for one in ast.walk(loop))
+def _has_break(nodes: Iterable[ast.AST]) -> bool:
+    """Return whether the body of a loop has a ``break`` of its own."""
+    return any(
+        isinstance(one, ast.Break)
+        or _has_break(one.orelse if isinstance(one, LOOPS) else ast.iter_child_nodes(one))
+        for one in nodes
+    )

@@ -6,7 +6,7 @@ from typing import Any
 
 from otpy.horde._routing.key_values import has_callbacks
 from otpy.horde._rows.models import model_of
-from otpy.horde._rows.returns import warn_of_missing_return
+from otpy.horde._rows.returns import check_returns
 from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument
@@ -34,13 +34,17 @@ class Row:
       a name, the values must be None, a bool, an int, a float, a str or bytes.
     - ``function``: gets a copy of the saved state, and returns the values by field, or None if the
       server should have no row. With ``hand_off``, the saved state is what that method returns. The
-      function should depend on nothing but the state. It should always name the same fields,
-      because a field that it leaves out keeps its last value. None deletes an existing row, so a
-      warning is logged if the function's source can reach its end or has a bare ``return``.
+      function should depend on nothing but the state. If it names a field for one state and leaves
+      it out for the next, the field gets its default, as in a new row. Other fields are left alone.
     - ``key``: the unique field that takes the key, or several fields for keys that are tuples. The
       default is the primary key. A key must have the type of its field, because 7 and "7" are two
       keys that would otherwise share a row. If the field reads a str as a date or a UUID, always
       spell the key in its standard form.
+
+    **Write ``return None`` to delete the row.** So that a forgotten ``return`` deletes nothing,
+    ``Row`` raises ``BadArgument`` if the function has a bare ``return`` or can reach its end, as
+    after an ``if`` without ``else`` or a ``match`` without ``case _``. The check reads the
+    function's source, but not that of the helpers that it calls.
 
     **Constraints are not validation.** Requests that arrive together share one save, so the
     database sees only the last of their states. For example, refuse a negative price in your
@@ -65,7 +69,7 @@ class Row:
     ``postgresql+psycopg://...``, so you need only one setting.
 
     **With Django**, a router does not decide where the row goes. If it sends the model to another
-    database than that of the horde's ``DatabaseStore``, a warning names both aliases.
+    database than that of the horde's ``DatabaseStore``, the servers of the class fail to start.
 
     **Foreign keys.** Give a foreign key as an id, as in ``{"customer_id": order.customer_id}``, and
     commit the customer before you call the order. Protect the customer from deletion, for example
@@ -125,9 +129,9 @@ class Row:
         names = (key,) if isinstance(key, str) else key
         if not (is_tuple(names) and all(isinstance(name, str) for name in names)):
             raise BadArgument(f"horde.Row: key={shown(key):.80}; expected a str or a tuple of them")
+        check_returns(function)
         self._function = function
         self._model = model_of(table, names)
-        warn_of_missing_return(self._model.title, function)
 
     def __set_name__(self, owner: type, name: str) -> None:
         check_rows_of(owner, rows_of(owner))
