@@ -27,6 +27,8 @@ class RowChange(NamedTuple):
     own: Statement  # the WHERE condition that selects this server's row
     values: Parameters | None  # None deletes the row
     rest: Parameters  # the values that only an insert needs: the key and the defaults
+    # The columns that an update sets back to their defaults, because ``values`` no longer has them.
+    resets: tuple[tuple[str, Any], ...] = ()
 
     @property
     def shape(self) -> tuple[str, ...]:
@@ -35,12 +37,17 @@ class RowChange(NamedTuple):
         A missing table, column or privilege fails all changes of the same shape, so they can share
         a transaction.
         """
-        return self.title, *sorted(self.values or ())
+        return self.title, *sorted(self.updated)
+
+    @property
+    def updated(self) -> Parameters:
+        """The values that an existing row gets."""
+        return dict(self.resets) | (self.values or {})
 
     @property
     def size(self) -> int:
         """About how many bytes the values have."""
-        values = (*(self.values or {}).values(), *self.rest.values())
+        values = (*self.updated.values(), *self.rest.values())
         texts = (one.encode() if type(one) is str else one for one in values)
         return sum(len(one) for one in texts if type(one) is bytes)
 
@@ -55,10 +62,10 @@ class RowChange(NamedTuple):
         if self.values is None:
             return [Statement(f"DELETE FROM {self.table} WHERE {own} AND {guard}", key)]
         statements: list[Statement] = []
-        if self.values:
-            pairs = ", ".join(f"{column} = %s" for column in self.values)
+        if updated := self.updated:
+            pairs = ", ".join(f"{column} = {_placeholder(x)}" for column, x in updated.items())
             update = f"UPDATE {self.table} SET {pairs} WHERE {own} AND {guard}"
-            statements.append(Statement(update, (*self.values.values(), *key)))
+            statements.append(Statement(update, (*_parameters(updated), *key)))
         if may_be_new:
             insert, given = self.insert()
             is_new = f"NOT EXISTS (SELECT 1 FROM {self.table} WHERE {own} {lock})"
@@ -71,7 +78,7 @@ class RowChange(NamedTuple):
         placeholders = ", ".join(map(_placeholder, new.values()))
         return Statement(
             f"INSERT INTO {self.table} ({', '.join(new)}) SELECT {placeholders}",
-            tuple(one for one in new.values() if type(one) is not Expression),
+            _parameters(new),
         )
 
     def probe(self, lock: str) -> Statement:
@@ -85,10 +92,14 @@ class RowChange(NamedTuple):
 
         It contains no value and fires no trigger, so no single row can make it fail.
         """
-        if not self.values:
+        if not self.updated:
             return f"EXPLAIN SELECT 1 FROM {self.table} WHERE FALSE"
-        pairs = ", ".join(f"{column} = NULL" for column in self.values)
+        pairs = ", ".join(f"{column} = NULL" for column in self.updated)
         return f"EXPLAIN UPDATE {self.table} SET {pairs} WHERE FALSE"
+
+
+def _parameters(values: Parameters) -> tuple[Any, ...]:
+    return tuple(one for one in values.values() if type(one) is not Expression)
 
 
 def _placeholder(value: Any) -> str:

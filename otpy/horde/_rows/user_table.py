@@ -16,7 +16,6 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, text_of, type_name
 from otpy.terms.values import is_tuple
 
-MIGRATE = "migrate first"  # Django's store replaces this advice for a model of another database
 TEXT = re.compile("char|text|clob")
 # The Python types of key that fit each SQL type, for columns whose model does not define a type.
 KEY_TYPES: dict[re.Pattern[str], tuple[type, ...]] = {
@@ -46,6 +45,8 @@ class UserTable:
         self.name = ""
         self.backend: Any = None
         self.types: dict[str, str] = {}  # the SQL type of each key column
+        self.columns: set[str | None] = set()  # the names that the table had when it was looked up
+        self.defaults: dict[str, Expression] = {}  # the result of ``Vendor.defaults``
         if vendor is not None:
             self.name = ".".join(map(vendor.quoted, model.path))
             self.backend = model.backend(vendor.name, ask)
@@ -53,16 +54,14 @@ class UserTable:
         self.key_types = {column: self._key_types(column) for column in self.key}
 
     def _look_up(self, vendor: Vendor, ask: Ask) -> None:
-        def known_as(column: str | None) -> str | None:
-            return column.lower() if column and vendor.ignores_case else column
-
+        known_as = self._known_as
         *_, schema, name = None, *self.model.path
         table = {"schema": schema, "name": name, "quoted": self.name}
         types = {known_as(column): kind.lower() for column, kind in ask(vendor.columns, **table)}
         if not types:
-            raise BadArgument(f"the database of the horde's store has no such table; {MIGRATE}")
+            raise BadArgument("the database of the horde's store has no such table; migrate first")
         if missing := [one for one in self.model.columns() if known_as(one) not in types]:
-            raise BadArgument(f"it has no column {', '.join(missing)}; {MIGRATE}")
+            raise BadArgument(f"it has no column {', '.join(missing)}; migrate first")
         if vendor.weak_engine and (engines := ask(vendor.weak_engine, **table)):
             raise BadArgument(f"its engine {engines[0][0]} has no transactions; use InnoDB")
         parts = ask(vendor.unique, **table)
@@ -74,6 +73,12 @@ class UserTable:
             lacking = f"unique constraint on {', '.join(self.key)}" if self.key else "primary key"
             raise BadArgument(f"it has no {lacking}; add one, or name a unique column with key=")
         self.types = {column: types[known_as(column)] for column in self.key}
+        self.columns = {*types}
+        self.defaults = vendor.defaults(ask, **table)
+
+    def _known_as(self, column: str | None) -> str | None:
+        assert self.vendor is not None
+        return column.lower() if column and self.vendor.ignores_case else column
 
     def _key_types(self, column: str) -> tuple[type, ...]:
         if kind := self.model.key_type(column):
@@ -125,6 +130,39 @@ class UserTable:
             raise BadArgument(f"its model raises {_described(error)}") from error
         rest = self._key_parameters(parts) | self._parameters(defaults)
         return RowChange(self.model.title, self.name, self._condition(parts), own, rest)
+
+    def named_columns(self, state: Any) -> frozenset[str]:
+        """Return the quoted columns that the function names for a state that was saved earlier.
+
+        That state may be older than the code or the table, so whatever does not fit is left out.
+        """
+        assert self.vendor is not None
+        try:
+            fields = [*(self.function(state) or ())]
+        except Exception:  # noqa: BLE001 - the function has never written a row for this state
+            return frozenset()
+        named: set[str] = set()
+        for field in fields:
+            with suppress(BadArgument):
+                column = self.model.column(field)
+                quoted = self.vendor.quoted(column)
+                if column not in self.key and self._known_as(column) in self.columns:
+                    named.add(quoted)
+        return frozenset(named)
+
+    def with_resets(self, change: RowChange, named: frozenset[str]) -> RowChange:
+        """Let ``change`` also reset the columns of ``named`` that it leaves out.
+
+        They get what they would get in a new row. This runs no code of the user.
+        """
+        assert self.vendor is not None
+        if change.values is None or named <= change.values.keys():
+            return change
+        resets = (
+            (one, change.rest.get(one, self.defaults.get(one.lower(), self.vendor.default)))
+            for one in sorted(named - change.values.keys())
+        )
+        return change._replace(resets=tuple(resets))
 
     def _deletion(self, key: Any) -> RowChange | None:
         if self.vendor is None:

@@ -13,6 +13,7 @@ from typing import Any
 from uuid import UUID
 
 from otpy._system.dates import date
+from otpy.horde._rows.models import Ask, Expression
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
 
@@ -31,6 +32,7 @@ class Vendor(ABC):
     # could give the key "Ann" the row of "ann".
     same_text: str
     quote = "`"
+    default = Expression("DEFAULT")  # sets a column back to its default in an UPDATE
     ignores_case = True  # True if column names are case-insensitive
 
     def quoted(self, name: str) -> str:
@@ -41,6 +43,10 @@ class Vendor(ABC):
                 'without the characters " ` % : ;'
             )
         return f"{self.quote}{name}{self.quote}"
+
+    def defaults(self, ask: Ask, **table: str | None) -> dict[str, Expression]:
+        """Return the defaults that ``default`` cannot set, by quoted column in lower case."""
+        return {}
 
     @abstractmethod
     def parameter(self, value: Any) -> Any:
@@ -108,6 +114,19 @@ class SqliteVendor(Vendor):
     LIMIT -1) UNION ALL SELECT part.name, whole.name, 0 FROM pragma_index_list(:name) AS whole,
     pragma_index_info(whole.name) AS part WHERE whole.`unique` AND NOT whole.partial"""
     same_text = "{} COLLATE BINARY = %s"
+    default = Expression("NULL")  # SQLite's UPDATE does not know the keyword DEFAULT
+    DEFAULTS = """SELECT name, dflt_value FROM pragma_table_xinfo(:name, COALESCE(:schema, 'main'))
+    WHERE dflt_value IS NOT NULL"""
+    # Matches a word that a column's definition takes for a text, as in ``DEFAULT pending``.
+    WORD = re.compile(r'(?i)(?!(?:null|true|false|current_\w+)$)([a-z_]\w*)|"([^"\']*)"')
+
+    def defaults(self, ask: Ask, **table: str | None) -> dict[str, Expression]:
+        defaults: dict[str, Expression] = {}
+        for column, sql in ask(self.DEFAULTS, **table):
+            word = self.WORD.fullmatch(sql)
+            value = f"({sql})" if word is None else f"'{word[1] or word[2]}'"
+            defaults[f"`{column.lower()}`"] = Expression(value)
+        return defaults
 
     def parameter(self, value: Any) -> Any:
         import sqlite3
