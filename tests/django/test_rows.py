@@ -11,8 +11,8 @@ LONG = pytest.mark.long
 # All cases run in memory. Elsewhere they take longer, so the short form has those that differ.
 SHORT = {
     "sqlite": "admin_lists or saved_tasks",
-    "postgres": "as_django or defaults or cascade or Numbered or Seat or default_may",
-    "mariadb": "as_django or defaults or cascade or Numbered or (converts and Async)",
+    "postgres": "as_django or defaults or cascade or Numbered or Seat or default_may or alias",
+    "mariadb": "as_django or defaults or cascade or Numbered or alias or (converts and Async)",
     "pgbouncer": "as_django or migrated",
 }
 

@@ -1,6 +1,7 @@
 """``horde.Row`` with Django's models. ``test_rows.py`` runs these tests with pytest-django."""
 
 import logging
+from contextlib import closing
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from itertools import count
@@ -22,6 +23,7 @@ from shop.models import ShopOrder
 from shop.orders import Order, shop
 
 from otpy import BadArgument, GenServer, MaybeHandled, Ok, OtpyError, gen_server, horde
+from otpy.django import DatabaseStore
 from otpy.testing import eventually
 
 # Without the admin's apps, Django need not create all permissions again after each test.
@@ -192,6 +194,16 @@ def test_other_fields_get_their_defaults_and_are_then_left_alone():
 
 
 @commits
+def test_a_field_that_is_no_longer_named_gets_the_defaults_of_its_model():
+    cls = server_of(models.Defaulted, lambda state: state["fields"])
+    put(cls, 1, fields={"cents": 5})
+    put(cls, 2, fields={"cents": 5, "note": "call back"})
+    put(cls, 2, fields={"cents": 5})
+    never_named, once_named = models.Defaulted.objects.order_by("id")
+    assert once_named.note == never_named.note
+
+
+@commits
 def test_an_edit_lasts_until_the_result_of_the_function_changes():
     cls = server_of(models.Cart, lambda state: {"note": state.get("note", "")})
     put(cls, 1, note="first")
@@ -349,28 +361,34 @@ def route_to_reports(settings):
 
 
 @commits
-def test_a_model_in_another_database_gets_one_warning(route_to_reports, caplog):
+def test_a_model_in_another_database_is_refused(route_to_reports):
     route_to_reports(NAME="reports")
-    place("a", 5)
-    place("b", 5)
-    assert ShopOrder.objects.using("default").count() == 2
-    [warning] = eventually(lambda: [one for one in warnings_in(caplog) if "routes" in one], PATIENT)
-    assert "to the database 'reports', but the horde shop writes its rows to 'default'" in warning
+    with pytest.raises(
+        OtpyError, match="'reports', but the horde shop writes its rows to 'default'"
+    ):
+        place("a", 5)
+    assert ShopOrder.objects.using("default").count() == 0
 
 
 @commits
-def test_the_error_for_a_table_in_another_database_names_both(route_to_reports):
-    route_to_reports(NAME="reports")
-    with pytest.raises(OtpyError, match=r"no such table.*'reports'.*'default'") as caught:
-        put(server_of(models.Elsewhere), 1, note="first")
-    assert "migrate" not in str(caught.value)
+def test_another_alias_of_the_same_database_is_accepted(route_to_reports):
+    route_to_reports(OPTIONS={"timeout": 7})
+    place("a", 5)
+    assert ShopOrder.objects.using("default").count() == 1
 
 
 @commits
-def test_another_alias_of_the_same_database_gets_no_warning(route_to_reports, caplog):
-    route_to_reports(CONN_MAX_AGE=5)
-    place("a", 5)
-    assert "routes" not in caplog.text
+@pytest.mark.parametrize("is_same", [True, False])
+def test_the_server_decides_whether_an_alias_shares_the_table(monkeypatch, is_same):
+    if connection.vendor == "sqlite":
+        pytest.skip("SQLite has no server")
+    other = "postgres" if connection.vendor == "postgresql" else "information_schema"
+    changes = {"OPTIONS": {"connect_timeout": 9}} | ({} if is_same else {"NAME": other})
+    monkeypatch.setitem(db.connections.settings, "reports", connection.settings_dict | changes)
+    for module in ("_store", "_databases"):
+        monkeypatch.setattr(f"otpy.django.{module}.is_testing", lambda: False)
+    with closing(DatabaseStore()._otpy_table("shop")) as table:
+        assert table._shares_table("reports", horde.Row(ShopOrder, dict)._model) is is_same
 
 
 # Migrations.

@@ -145,13 +145,6 @@ class Ticket(Noted):
     customer = models.ForeignKey(Customer, models.CASCADE, default=first_customer)
 
 
-class Elsewhere(Noted):
-    """No test creates its table."""
-
-    class Meta:
-        managed = False
-
-
 class Unmigrated(Noted):
     later = models.IntegerField(null=True)
 
