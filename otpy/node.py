@@ -152,11 +152,8 @@ nodes which have just got their database back can renew their rows.
 If the table is dropped, the running nodes restore it within 3 seconds. A node that starts in
 between finds nobody, and runs its jobs beside theirs until they connect.
 
-In PostgreSQL, a node logs a warning if it finds ``otpy_nodes`` in another schema, because the nodes
-of each table form a cluster of their own. To get one cluster, give all roles the same
-``search_path``, restart the nodes, and drop the table that is no longer used. If the schemas belong
-to separate applications, you can ignore the warning. In MySQL this cannot happen, because the
-database in the URL decides which table a node uses.
+In PostgreSQL, the nodes of each schema's ``otpy_nodes`` form a cluster of their own. So a node does
+not create a second such table unless you have chosen its role's ``search_path``.
 
 If none of the running nodes can read the table, they refuse a new node. In this case neither side
 reports ``cluster_apart``, and the new node even passes ``/problemz``. For example, this happens if

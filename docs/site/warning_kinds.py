@@ -258,30 +258,6 @@ WARNINGS: dict[str, Kind] = {
             "`Ok(horde.handed_over(default=[]))`."
         ),
     ),
-    "row_function_without_return": Kind(
-        loggers=("otpy.horde",),
-        quote="can end without returning a value",
-        cause=(
-            "The function of a `horde.Row` has a path without a return value. On that path, otpy "
-            "deletes the server's row from your table."
-        ),
-        remedy=(
-            "Return a dict on every path, or write `return None` where the server should have no "
-            "row."
-        ),
-    ),
-    "rows_in_another_database": Kind(
-        loggers=("otpy.gen_server",),
-        quote="Queries may not find the rows of",
-        cause=(
-            "Django routes the model of a `horde.Row` to one database, but the horde writes the "
-            "rows to another, so your queries may not find them."
-        ),
-        remedy=(
-            "Route the model to the horde's database. If the horde has not saved any states yet, "
-            "you can instead give it a `DatabaseStore` for the model's database."
-        ),
-    ),
     "slow_saves": Kind(
         loggers=("otpy.gen_server",),
         quote="gets calls faster than it can save their changes",
@@ -422,18 +398,6 @@ WARNINGS: dict[str, Kind] = {
             "`pg_current_wal_lsn`. Otherwise do not rely on tokens being unique across a failover."
         ),
     ),
-    "second_election_table": Kind(
-        loggers=("otpy.election",),
-        quote="the table otpy_elections exists in the schema",
-        cause=(
-            "Another schema of the database also has a table `otpy_elections`, and each table "
-            "elects a leader of its own."
-        ),
-        remedy=(
-            "Give all candidates of an election the same `schema=`, or give their roles the same "
-            "`search_path`."
-        ),
-    ),
     "shared_singleton_name": Kind(
         loggers=("otpy.gen_server",),
         quote="so only one of them runs in the cluster",
@@ -560,18 +524,6 @@ WARNINGS: dict[str, Kind] = {
             "run them."
         ),
     ),
-    "second_cron_ledger": Kind(
-        loggers=("otpy.cron",),
-        quote="has a ledger of cron that this role's search_path does not lead to",
-        cause=(
-            "Another schema of the database has a ledger of cron too. If programs with the same "
-            "jobs use different ledgers, each of them runs every job."
-        ),
-        remedy=(
-            'To share the other ledger, name its schema in the option "schema" of `Cron`. For a '
-            "separate application, name that application's own schema."
-        ),
-    ),
     "unknown_cron_job": Kind(
         loggers=("otpy.cron",),
         quote="waits, because no running node has its job",
@@ -669,18 +621,6 @@ WARNINGS: dict[str, Kind] = {
         remedy=(
             'Run the children in a separate program with `otpy run`. In Django, set `"IN_WORKERS": '
             "False` and use `manage.py otpy run`."
-        ),
-    ),
-    "second_node_table": Kind(
-        loggers=("otpy.discovery",),
-        quote="there is another table otpy_nodes in the schema",
-        cause=(
-            "Another schema of the database also has a table `otpy_nodes`. The nodes of each table "
-            "form a separate cluster, and each cluster runs its own jobs."
-        ),
-        remedy=(
-            "If you want one cluster, give all roles the same `search_path`, and drop the tables "
-            "that are no longer used."
         ),
     ),
     "worker_port_taken": Kind(
