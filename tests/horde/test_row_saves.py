@@ -283,8 +283,8 @@ def test_a_key_that_cannot_start_is_deleted_together_with_its_row(shop, db):
 
 @only("sqlite")
 def test_an_older_key_that_can_have_no_row_can_still_be_deleted(shop, db):
-    db.table("shop").write([save_of(7, NEW), save_of("a", NEW | {"status": "bug"})])
     update("7", cents=1)
+    db.table("shop").write([save_of(7, NEW), save_of("a", NEW | {"status": "bug"})])
     horde.delete("shop", (Order, 7))
     horde.delete("shop", (Order, "a"))
     assert [*states()] == ["7"]
