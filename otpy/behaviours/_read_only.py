@@ -30,7 +30,7 @@ class ReadOnlyCheck:
 
     def __init__(self, server: object, method: str, state: Any) -> None:
         self.name = f"{type(server).__qualname__}.{method}"
-        self.package = type(server).__module__.partition(".")[0]
+        self.server_class = type(server)
         self.members: dict[type, dict[str, Any] | None] = {}
         self.state = state
         self.before = self._contents(state)
@@ -87,14 +87,19 @@ class ReadOnlyCheck:
         return items if members is None else [*(items or ()), *_attributes(value, members)]
 
     def _holds_data(self, kind: type) -> bool:
-        package = kind.__module__.partition(".")[0]
-        if package == "otpy":
+        if kind.__module__.partition(".")[0] == "otpy":
             return False
-        if any(hasattr(kind, one) for one in DATA_CLASS_MARKS) or WRAPPERS & {*kind.__mro__}:
-            return True
-        file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
-        is_installed = "site-packages" in file or "dist-packages" in file
-        return package == self.package or not (is_installed or package in sys.stdlib_module_names)
+        is_data = any(hasattr(kind, one) for one in DATA_CLASS_MARKS) or WRAPPERS & {*kind.__mro__}
+        return bool(is_data) or is_of_program(kind.__module__, self.server_class)
+
+
+def is_of_program(module: str, server_class: type) -> bool:
+    """Return whether a module is in the package of a server's class, or else is no library."""
+    package = module.partition(".")[0]
+    file: str = getattr(sys.modules.get(module), "__dict__", {}).get("__file__") or ""
+    is_installed = "site-packages" in file or "dist-packages" in file
+    is_library = is_installed or package == "otpy" or package in sys.stdlib_module_names
+    return package == server_class.__module__.partition(".")[0] or not is_library
 
 
 def _items(value: Any) -> list[Any] | None:

@@ -9,7 +9,7 @@ from datetime import timedelta
 from decimal import Decimal
 from functools import cached_property
 from types import SimpleNamespace
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 import attrs
 import msgspec
@@ -532,6 +532,11 @@ class Defined:
     items = []
 
 
+class Row(NamedTuple):
+    count: int = 0
+    items = []
+
+
 @dataclass
 class Declared:
     items: ClassVar[list] = []
@@ -553,11 +558,29 @@ class Baskets(GenServer):
         return baskets.setdefault("read", Basket()).labels["new"]
 
 
-@pytest.mark.parametrize("cls", [Basket, Inheriting, Struct, Defined])
+@pytest.mark.parametrize("cls", [Basket, Inheriting, Struct, Defined, Row])
 def test_a_list_on_a_class_in_the_state_is_refused_even_in_the_first_call(carts, cls):
     with pytest.raises(OtpyError, match=r"\.items has changed in add.*default_factory"):
         call(Baskets.add(cls, "ring"), Baskets)
     assert cls.items == []
+
+
+class SavingPlain(SavingItself):
+    def init(self, key):
+        return Ok(Tagged())
+
+    def save_state(self, key, tagged, version):
+        return True
+
+    @gen_server.request
+    def add(self, tagged, item):
+        tagged.items.append(item)
+
+
+def test_a_list_on_the_plain_class_of_a_state_is_refused(carts):
+    with pytest.raises(OtpyError, match=r"Tagged\.items"):
+        call(SavingPlain.add("ring"), SavingPlain)
+    assert Tagged.items == []
 
 
 def test_a_class_attribute_may_be_read_declared_or_outside_the_state(carts, monkeypatch):

@@ -6,18 +6,16 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from inspect import getattr_static, unwrap
-from itertools import pairwise
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from otpy.behaviours._methods import RequestMethod
-from otpy.horde._key.contents import is_of_library
+from otpy.behaviours._read_only import is_of_program
 from otpy.terms.values import type_of
 
 # Relies on internals of CPython: the names of the opcodes that load variables and attributes, that
 # import, and that return. If these change, a first state with a random value is not saved before
-# its first change, and data on ``self`` is not checked in a class with ``hand_off``. Check with
-# tests/horde/test_fresh_states.py and tests/horde/test_unsaved_data.py.
+# its first change. Check with tests/horde/test_fresh_states.py.
 
 ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 
@@ -63,38 +61,17 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
             yield from _codes(constant)
 
 
-def _with_helpers(cls: type, callbacks: Iterable[str]) -> list[FunctionType]:
-    """Return some callbacks, with the methods and the program's functions that they name."""
-    found = definitions(cls, callbacks)
-    for function in found:  # the list grows meanwhile
-        names = [name for code in _codes(function.__code__) for name in code.co_names]
-        others = (function_of(one.value) for one in references(function, cls))
-        helpers = [x for x in others if x is not None and not is_of_library(str(x.__module__))]
-        found += {*definitions(cls, names), *helpers}.difference(found)
-    return found
-
-
 def names_in(cls: type, callbacks: Iterable[str]) -> frozenset[str]:
     """Return the attributes and global variables that some callbacks and their helpers name."""
-    codes = (code for one in _with_helpers(cls, callbacks) for code in _codes(one.__code__))
-    return frozenset(name for code in codes for name in code.co_names)
-
-
-def passes_self_on(cls: type, callback: str) -> bool:
-    """Return whether a callback may read attributes without naming them, as ``vars(self)`` does."""
-    names = names_in(cls, [callback])
-    for method in definitions(cls, [callback, *names]):
-        own = method.__code__
-        if not own.co_argcount:  # a decorator's wrapper, with ``*args``
-            return True
-        for code in _codes(own):
-            for one, following in pairwise(dis.get_instructions(code)):
-                loaded = _variables_loaded(one)
-                if following.opname in ATTRIBUTE_LOADS:
-                    loaded = loaded[:-1]
-                if own.co_varnames[0] in loaded:
-                    return True
-    return "__dict__" in names
+    found = set[str]()
+    functions = definitions(cls, callbacks)
+    for function in functions:  # the list grows meanwhile
+        names = {name for code in _codes(function.__code__) for name in code.co_names}
+        others = (function_of(one.value) for one in references(function, cls))
+        helpers = [one for one in others if one and is_of_program(str(one.__module__), cls)]
+        functions += {*definitions(cls, names), *helpers}.difference(functions)
+        found |= names
+    return frozenset(found)
 
 
 def _variables_loaded(instruction: dis.Instruction) -> tuple[str, ...]:

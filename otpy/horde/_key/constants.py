@@ -7,14 +7,15 @@ the state stay valid.
 
 import sys
 from collections.abc import Container
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
+from otpy.behaviours._read_only import is_of_program
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
 from otpy.gen_server import GenServer
 from otpy.horde._key.code_facts import function_of
-from otpy.horde._key.contents import containers_in, entries_of, is_of_library, kind_of, slots_of
+from otpy.horde._key.contents import containers_in, dict_of, entries_of, kind_of, slots_of
 from otpy.terms.values import is_hashable, type_of
 
 _tuple: Any = tuple  # to a checker, its items may be anything
@@ -32,25 +33,23 @@ def owners_of(cls: type) -> list[object]:
 
 
 def program_variables(cls: type) -> list[Any]:
-    """Return the values that a server's code can name.
+    """Return the values that a server's code can name, or get from a function that it names.
 
-    These are the variables of its classes and modules, and of the program's classes and modules
-    that those import.
+    These are the variables of its classes and modules, of the program's modules from which those
+    import, and of the program's classes in all of them.
     """
     found = _variables(owners_of(cls))
-    package = cls.__module__.partition(".")[0]
-
-    def is_own(module: str) -> bool:
-        return module.partition(".")[0] == package or not is_of_library(module)
-
-    modules = [one for one in found if type_of(one) is ModuleType and is_own(one.__name__)]
-    found += _variables(modules)
-    classes = [one for one in found if issubclass(type_of(one), type)]
-    return found + _variables([one for one in classes if is_own(str(one.__module__))])
+    names = {one.__name__ for one in found if type_of(one) is ModuleType}
+    names |= {
+        str(one.__module__) for one in found if issubclass(type_of(one), (type, FunctionType))
+    }
+    found += _variables([sys.modules.get(name) for name in names if is_of_program(name, cls)])
+    classes = {id(one): one for one in found if issubclass(type_of(one), type)}.values()
+    return found + _variables([one for one in classes if is_of_program(str(one.__module__), cls)])
 
 
 def _variables(owners: list[Any]) -> list[Any]:
-    variables = (one for owner in owners for one in vars(owner).copy().items())
+    variables = (one for owner in owners for one in dict_of(owner).copy().items())
     return [value for name, value in variables if not name.startswith(("__", "_otpy_"))]
 
 
@@ -67,7 +66,10 @@ class Constants:
         self.kept = variables  # so that their ids are not used again
         for one in variables[:]:
             if callable(one) and (function := function_of(one)):
-                variables += (function.__defaults__, function.__kwdefaults__)
+                variables += (
+                    *(function.__defaults__ or ()),
+                    *(function.__kwdefaults__ or {}).values(),
+                )
         found = containers_in(variables)
         # An instance that is compared by identity may be a sentinel. It is copied only if it is the
         # whole state.

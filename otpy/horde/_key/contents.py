@@ -6,7 +6,6 @@ pid or the ``From`` of a waiting caller does. A value that holds a resource coun
 """
 
 import gc
-import sys
 from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
@@ -74,14 +73,6 @@ def _is_method(member: object) -> bool:
 def package_of(cls: type) -> str:
     """Return the name of the top-level package that defines a class."""
     return str(cls.__module__).partition(".")[0]
-
-
-def is_of_library(module: str) -> bool:
-    """Return whether a module belongs to otpy, the standard library or an installed package."""
-    package = module.partition(".")[0]
-    file: str = getattr(sys.modules.get(module), "__dict__", {}).get("__file__") or ""
-    is_installed = "site-packages" in file or "dist-packages" in file
-    return is_installed or package == "otpy" or package in sys.stdlib_module_names
 
 
 @lru_cache(CACHED_CLASSES)

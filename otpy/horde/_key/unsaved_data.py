@@ -13,26 +13,28 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
+from enum import Enum
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from otpy._system.thread_locks import RLock
+from otpy.behaviours._read_only import DATA_CLASS_MARKS, is_of_program
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec.layouts import LAYOUTS
-from otpy.horde._key.code_facts import definitions, names_in, passes_self_on
+from otpy.horde._key.code_facts import names_in
 from otpy.horde._key.constants import own_classes, program_variables
 from otpy.horde._key.contents import (
     attributes_of,
     containers_in,
+    dict_of,
     has_public_methods,
-    is_of_library,
     kind_of,
+    package_of,
 )
 from otpy.horde._key.picture import Change, Picture
 from otpy.horde._key.saving import LOG
 from otpy.runtime.node import Node
 from otpy.runtime.signatures import annotations
-from otpy.terms.data_class import is_dataclass
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
@@ -162,21 +164,24 @@ class ServerClass:
         self.classes = own_classes(cls)
         self.node_watches = node_watches
         self.transient = _transient_names(cls)
-        self.has_hand_off = bool(definitions(cls, ["hand_off"]))
         self.compared = Counter[str]()  # by callback, the items that thorough checks have compared
         self.watches = tuple(node_watches[one] for one in self.classes)
         self.layouts = 0  # how many of ``LAYOUTS`` have been examined; the codec only appends
+        self.state_classes = set[type]()  # the classes of whole states that have been examined
         # A class may enter a state in the very call that changes it, so watch it beforehand.
-        self._watch([one for one in program_variables(cls) if issubclass(type_of(one), type)])
+        named = [one for one in program_variables(cls) if issubclass(type_of(one), type)]
+        self._watch([*filter(_is_data_class, named)])
 
-    def watch_new_classes(self) -> None:
-        """Watch the classes that the codec has met since the last call."""
+    def watch_new_classes(self, state_class: type) -> None:
+        """Watch a state's class, and the data classes that the codec has met since the last call."""
         classes = [*LAYOUTS.copy()]
-        self._watch(classes[self.layouts :])
+        new = [*filter(_is_data_class, classes[self.layouts :])]
+        self._watch(new if issubclass(state_class, Enum) else [*new, state_class])
         self.layouts = len(classes)
+        self.state_classes.add(state_class)
 
-    def _watch(self, classes: list[Any]) -> None:
-        bases = {base for cls in classes if _may_be_in_state(cls) for base in cls.__mro__}
+    def _watch(self, classes: list[type]) -> None:
+        bases = {base for cls in classes for base in cls.__mro__ if package_of(base) != "otpy"}
         new = [self.node_watches[base] for base in bases if _has_shared_container(base)]
         self.watches = tuple(dict.fromkeys([*self.watches, *new]))
 
@@ -190,11 +195,12 @@ class ServerClass:
         return names_in(self.cls, STORE_CALLBACKS)
 
     @cached_property
-    def is_handed_off(self) -> Callable[[str], bool]:
-        """Tells whether ``hand_off`` may read an attribute of ``self``, and so have it saved."""
-        if passes_self_on(self.cls, "hand_off"):
-            return lambda _: True
-        return names_in(self.cls, ["hand_off"]).__contains__
+    def _hand_off_names(self) -> frozenset[str]:
+        return names_in(self.cls, ["hand_off"])
+
+    def is_handed_off(self, name: str) -> bool:
+        """Return whether ``hand_off`` may read an attribute of ``self``, and so have it saved."""
+        return not self._hand_off_names.isdisjoint((name, "vars", "__dict__", "getattr"))
 
     def may_change(self, owner: type, name: str) -> bool:
         """Return whether an attribute of a class is transient, or is kept by ``save_state``."""
@@ -253,8 +259,9 @@ class DataGuard:
     def begin(self, callback: str, state: object) -> None:
         """Note that a checked callback begins. ``end`` must follow."""
         server_class = self.server_class
-        if server_class.layouts != len(LAYOUTS):
-            server_class.watch_new_classes()
+        state_class = type_of(state)
+        if server_class.layouts != len(LAYOUTS) or state_class not in server_class.state_classes:
+            server_class.watch_new_classes(state_class)
         is_thorough = server_class.compared[callback] < THOROUGH_ITEMS
         limit = THOROUGH_ITEMS if is_thorough else QUICK_ITEMS
         picture = self.picture
@@ -309,7 +316,7 @@ class DataGuard:
             self.aliases |= {name}
             self.aliased = state if id(container) in _parts_of(state) else self.state
             return False
-        is_saved = self.server_class.has_hand_off and self.server_class.is_handed_off(name)
+        is_saved = self.server_class.is_handed_off(name)
         if is_saved or (container is not None and self._is_shared(picture.attributes[name])):
             self.exempt |= {name}
             return False
@@ -317,9 +324,10 @@ class DataGuard:
 
     def _is_shared(self, value: object) -> bool:
         """Return whether a value is also a global variable or an attribute of a class."""
-        modules = [one for name, one in sys.modules.copy().items() if not is_of_library(name)]
-        variables = [x for one in modules for x in getattr(one, "__dict__", {}).copy().values()]
-        return id(value) in map(id, [*variables, *program_variables(type(self.server))])
+        cls = type(self.server)
+        modules = [one for name, one in sys.modules.copy().items() if is_of_program(name, cls)]
+        variables = [x for one in modules for x in dict_of(one).copy().values()]
+        return id(value) in map(id, [*variables, *program_variables(cls)])
 
     def report(self, found: list[Unsaved], title: str) -> None:
         """Log the mistakes of a message that cannot be refused, each once for this process."""
@@ -352,7 +360,7 @@ def _parts_of(*states: object) -> dict[int, Any]:
 
 
 def _is_exempt(name: str) -> bool:
-    return name.isupper() or name.startswith(("__", "_otpy_"))
+    return name.isupper() or name.startswith(("__", "_otpy_", "_field_defaults"))
 
 
 def _transient_names(cls: type) -> frozenset[str]:
@@ -374,10 +382,8 @@ def _shared_on_purpose(cls: type) -> set[str]:
     return found
 
 
-def _may_be_in_state(cls: type) -> bool:
-    marks = ("__attrs_attrs__", "__struct_fields__")
-    is_data_class = is_dataclass(cls) or any(hasattr(cls, mark) for mark in marks)
-    return is_data_class and not cls.__module__.startswith("otpy.")
+def _is_data_class(cls: type) -> bool:
+    return any(hasattr(cls, mark) for mark in (*DATA_CLASS_MARKS, "_field_defaults"))
 
 
 def _has_shared_container(cls: type) -> bool:
