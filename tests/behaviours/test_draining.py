@@ -139,6 +139,21 @@ def test_a_long_backlog_leaves_time_for_terminate(caplog, cls, stop):
     assert f"dropping {1000 - len(handled)} unhandled casts" in warning
 
 
+def test_several_backlogs_leave_time_for_a_server_that_stops_after_them():
+    class Unnamed(Mailer):
+        def init(self, arg):
+            for _ in range(100):
+                gen_server.cast(self_pid(), 0.1)
+            return Ok(None)
+
+    def start(child):
+        busy = [supervisor.child_spec(Unnamed, id=number) for number in range(3)]
+        return supervisor.start_link([child, *busy])
+
+    seconds_to_stop(start, Journal, lambda: None, with_deadline(8))
+    assert DONE[-1] == "flushed"
+
+
 def test_a_longer_shutdown_time_is_used():
     seconds_to_stop(static, supervisor.child_spec(Journal, shutdown=30), lambda: send(20, 1))
     assert (DONE.count(1), DONE[-1]) == (20, "flushed")

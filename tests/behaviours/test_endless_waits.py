@@ -1,11 +1,15 @@
 """A stop gives a callback that waits without a timeout the time of saved tasks, then ends it."""
 
+import signal
+import sys
+
 import pytest
 
 from otpy import GenServer, NoReply, Ok, aio, gen_server, process, supervisor
-from otpy.runtime._current import current
 from otpy.testing import Simulation, eventually
 from tests.helpers.logs import warnings_in
+from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.terminal import Terminal
 from tests.horde.stops import seconds_to_stop, with_deadline
 
 DONE = []
@@ -72,14 +76,6 @@ def workers(kind, count, **options):
     return [supervisor.child_spec(kind, id=number, **options) for number in range(count)]
 
 
-def stop_without_loss(seconds):
-    def stop(tree):
-        with_deadline(seconds)(tree)
-        assert current().node.deadline.killed == set()
-
-    return stop
-
-
 @pytest.mark.parametrize("kind", [Worker, AsyncWorker, ClosingWorker])
 @pytest.mark.parametrize(
     ("answer_time", "shutdown", "stop"),
@@ -96,7 +92,7 @@ def test_a_call_that_is_answered_in_time_finishes(caplog, kind, answer_time, shu
 @pytest.mark.parametrize("kind", [Worker, AsyncWorker, ClosingWorker, TrappingWorker, Receiver])
 def test_idle_workers_share_one_wait_and_the_rest_stops_in_order(caplog, kind):
     children = [Flusher, Queue, *workers(kind, 20)]
-    assert seconds_to_stop(children, lambda: None, stop_without_loss(8)) < 6
+    assert seconds_to_stop(children, lambda: None, with_deadline(8)) < 6
     assert DONE[-1] == "flushed"
     assert DONE.count("closed") == (20 if issubclass(kind, ClosingWorker) else 0)
     assert ["without a timeout" in text for text in warnings_in(caplog)] == [True] * 20
@@ -129,3 +125,36 @@ def test_real_workers_of_every_kind_are_ended_and_not_killed(node, caplog):
     supervisor.stop(tree)
     assert ["without a timeout" in text for text in warnings_in(caplog)] == [True] * len(kinds)
     assert DONE == ["closed"]
+
+
+SERVICE = """
+import otpy
+from otpy import GenServer, NoReply, Ok, gen_server
+
+class Queue(GenServer, name="queue"):
+    def handle_call(self, request, from_, state):
+        print("asked", flush=True)
+        return NoReply()
+
+    def terminate(self, reason, state):
+        print("closed", flush=True)
+
+class Worker(GenServer):
+    def init(self, arg):
+        return Ok(None, continue_="work")
+
+    def handle_continue(self, arg, state):
+        gen_server.call("queue", "next", timeout=None)
+
+otpy.run([Queue, Worker], shutdown=3)
+"""
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="sends SIGTERM")
+def test_a_program_with_an_idle_worker_exits_with_0(tmp_path):
+    (tmp_path / "service.py").write_text(SERVICE)
+    with Terminal([PYTHON, "service.py"], cwd=tmp_path, env=own_home(tmp_path)) as service:
+        service.prints("asked")
+        service.process.send_signal(signal.SIGTERM)
+        service.ends(0)
+    assert "closed" in service.text

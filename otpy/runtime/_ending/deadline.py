@@ -264,7 +264,7 @@ class Deadline:
         drains = self.waits_for_tasks and not is_restart
         own = StopTime(now, max(now, until))
         terminate_by = min(own.end_of(0.0), work_ends)
-        end_by = min(own.end_of(SAVING), self.end_of(SAVING, stopper))
+        end_by = min(own.end_of(SAVING), work_ends)
         return ChildTime(now, terminate_by, end_by, own.until, stop, drains)
 
     def _upwards(self, pid: Pid) -> Iterator[Process]:
