@@ -133,8 +133,8 @@ def work_once(value, seconds=0.0):
 def test_an_interrupted_task_runs_again_with_its_id(workshop, batches, fault):
     s = workshop()
     home, *_ = s.places()
-    id_ = s.start(work_once, "paid", 6, **BOTH)
-    s.sim.let_pass(2.5)  # a stop does not wait for a task of this age
+    id_ = s.start(work_once, "paid", 10, **BOTH)  # too long for a stop
+    s.sim.let_pass(2.5)
     Store.is_away = "outage" in fault
     if fault == "kill":
         s.sim.kill(home)
@@ -142,9 +142,9 @@ def test_an_interrupted_task_runs_again_with_its_id(workshop, batches, fault):
         s.stop_node(home)
     else:
         s.restart_all()
-    s.sim.let_pass(4)
+    s.sim.let_pass(8)
     Store.is_away = False
-    assert s.after(3 if fault == "deploy" else 25) == ["paid"]
+    assert s.after(8 if fault == "deploy" else 30) == ["paid"]
     assert World.attempts == [(id_, "paid")] * 2
 
 

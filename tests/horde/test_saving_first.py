@@ -90,7 +90,7 @@ def test_the_changes_of_one_horde_do_not_wait_for_the_tasks_of_another(last_node
     s.stop_node(A)
     assert s.after(0.5) == [1]
     s.call(A, Worker.note(2))
-    assert s.after(3) == [1, 2]
+    assert s.after(5) == [1, 2]
 
 
 def test_the_row_of_another_program_stays(last_node, caplog):

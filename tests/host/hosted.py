@@ -61,7 +61,7 @@ class Singleton(GenServer, name=Global("job")):
     pass
 
 
-class Rival(First, name="rival"):
+class Rival(GenServer, name="rival"):
     """Holds the name of a later sibling."""
 
     def init(self, arg):

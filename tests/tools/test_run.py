@@ -134,11 +134,11 @@ def test_run_04_each_option_has_a_variable_and_the_option_wins(run):
     assert "--cookie" not in told
 
 
-def test_run_05_terminate_runs_in_a_server_that_traps_exits(run):
+def test_run_05_terminate_runs_in_a_server_that_does_not_trap_exits(run):
     program = run("shop:plain")
     program.until("begins it", UP)
     assert program.end(signal.SIGTERM) == 0
-    assert "ends it" not in program.text
+    assert "ends it" in program.text
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
