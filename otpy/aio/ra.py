@@ -5,6 +5,9 @@ from otpy.aio import _wrappers
 
 _wrap = _wrappers.Wrappers("ra")
 
+accept_replay = _wrap.awaited(_sync.accept_replay)
+"""Let a cluster go on with the state that its present code builds from the old commands."""
+
 add_member = _wrap.awaited(_sync.add_member)
 """Start a member on ``node``, and add it to the cluster."""
 
@@ -81,6 +84,7 @@ trigger_election = _wrap.awaited(_sync.trigger_election)
 """Make a member stand for election now. Raises ``NotDone`` if it does not run."""
 
 __all__ = [
+    "accept_replay",
     "add_member",
     "aux_command",
     "backup",

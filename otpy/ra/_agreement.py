@@ -6,6 +6,7 @@ They exchange one kind of message, the ``Status``, and only when there is a reas
 |---------------------------------|----------------------------------------------------------------|
 | the results of commands         | ``ra/_machines/results.py``                                    |
 | the comparison of states        | ``ra/_machines/comparison.py``, ``_state_checks.py``           |
+| the check of a replay           | ``_replay_checks.py``                                          |
 | format 2, versions of a machine | the leader puts them in force when every member has them       |
 
 A member that cannot apply the next entry *stops*: it reports why, and refuses queries. It still
@@ -14,7 +15,7 @@ votes and stores the log, so the others go on. It tries again, and it hands lead
 
 import logging
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
 
@@ -25,6 +26,7 @@ from otpy.ra._machines.commands import marked
 from otpy.ra._machines.comparison import Digest
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.results import Held, Results
+from otpy.ra._state_record import StateRecord
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
@@ -58,6 +60,9 @@ class Status(msgspec.Struct, frozen=True):
     wants: int | None = None  # an answer, as soon as this entry is settled
     wants_copy: bool = False
     digest: Digest | None = msgspec.field(default=None, name="value_digest")
+    record: StateRecord | None = None  # a former leader's, which the member has not matched
+
+    __released_fields__: ClassVar[int] = 10
 
 
 read_status = msgspec.msgpack.Decoder(Status).decode
@@ -120,7 +125,8 @@ class Agreement:
     def send(self, to: str | None, **fields: Any) -> None:
         """Send the own status to a member, or to all others."""
         applying, me, known = self.applying, self.node.name, self.results.knowledge()
-        status = Status(me, self.version, 2, *known, bool(self.stopped), **fields)
+        record = applying.replays.binding_record()
+        status = Status(me, self.version, 2, *known, bool(self.stopped), record=record, **fields)
         awaited = 0 if status.digest is None else status.digest.index  # the member must not gather
         message = ("ra_status", applying.uid, awaited, pack(status))
         for name in applying.nodes if to is None else (to,):
@@ -146,6 +152,7 @@ class Agreement:
         applying, member = self.applying, status.member
         before, self.statuses[member] = self.statuses.get(member), status
         self.verdicts.hear(status.settled, status.last_verdict, status.seals)
+        applying.replays.hear(status)
         if status.digest is not None:
             applying.checks.note_digest(member, status.digest)
         if status.wants is not None:
@@ -157,7 +164,8 @@ class Agreement:
                 applying.checks.compared = 0
             if status.stopped and not self.stopped and not (before and before.stopped):
                 self.record_settled()
-            if status.wants_copy and not self.stopped and not applying.checks.in_doubt:
+            can_help = not self.stopped and not applying.checks.in_doubt
+            if status.wants_copy and can_help and applying.replays.may_overrule(status.record):
                 applying.send_copy(member)
             self.upgrade()
         applying.advance()
@@ -216,6 +224,8 @@ class Agreement:
         replicated = applying.replicated
         if not applying.leads or (replicated.format == 2 and replicated.version == self.version):
             return
+        if applying.replays.broken:
+            return  # a new version would lock the old release out
         if missing := self.missing():
             now = self.node.clock.now()
             if now >= self.asked_at + STATUS_TIMEOUT:
@@ -344,6 +354,12 @@ class Agreement:
             stopped_problem(self.node, applying.cluster).clear(text)
             self.send(None)
 
+    @property
+    def leader_has_stopped(self) -> bool:
+        """True if the leader is known to have no state that it could send."""
+        status = self.statuses.get(self.applying.leader or "")
+        return status is not None and status.stopped
+
     def seek_help(self, now: float) -> None:
         """Hand leadership to a member that has not stopped, or ask the leader for its state."""
         applying = self.applying
@@ -358,9 +374,9 @@ class Agreement:
                 if applying.diverged:  # a member that has ended since must not count as able
                     self.statuses.clear()
                     self.send(None, wants=0)
-            elif applying.diverged and waited >= HAND_OVER_TIMEOUT:
+            elif applying.diverged and waited >= HAND_OVER_TIMEOUT and not applying.replays.broken:
                 applying.checks.keep_own_state()
-        elif applying.leader is not None and now >= self.copy_at:
+        elif applying.leader is not None and now >= self.copy_at and not self.leader_has_stopped:
             self.tries += 1
             pause = STATUS_TIMEOUT if applying.diverged else self.copy_after
             self.copy_at = now + Doubling(pause, 256 * pause).doubled(self.tries)

@@ -6,14 +6,15 @@ heartbeats nor elections. It answers callers itself.
 A committed entry waits here until its result is known to be the same on all members. The process
 has these further parts:
 
-| file                 | job                                                  |
-|----------------------|------------------------------------------------------|
-| ``_agreement.py``    | agrees with the other members on results             |
-| ``_answers.py``      | answers callers                                      |
-| ``_copies.py``       | takes snapshots and checkpoints                      |
-| ``_effects.py``      | carries out effects, and calls the other callbacks   |
-| ``_state_checks.py`` | compares the state with those of the other members   |
-| ``_watches.py``      | turns timers and the ends of processes into commands |
+| file                  | job                                                  |
+|-----------------------|------------------------------------------------------|
+| ``_agreement.py``     | agrees with the other members on results             |
+| ``_answers.py``       | answers callers                                      |
+| ``_copies.py``        | takes snapshots and checkpoints                      |
+| ``_effects.py``       | carries out effects, and calls the other callbacks   |
+| ``_replay_checks.py`` | compares a replayed state with the original one      |
+| ``_state_checks.py``  | compares the state with those of the other members   |
+| ``_watches.py``       | turns timers and the ends of processes into commands |
 
 When the member stops gracefully, the process writes a checkpoint. A restart then applies nothing
 again.
@@ -51,7 +52,15 @@ from otpy.ra._answers import (
     own_copy,
     send_if_connected,
 )
-from otpy.ra._applier_messages import AuxCommand, Batch, Event, FailCommand, Lead, Query
+from otpy.ra._applier_messages import (
+    AcceptReplay,
+    AuxCommand,
+    Batch,
+    Event,
+    FailCommand,
+    Lead,
+    Query,
+)
 from otpy.ra._backlog import Backlog, Writable
 from otpy.ra._checkpoints import Checkpoints
 from otpy.ra._copies import Copies
@@ -77,6 +86,7 @@ from otpy.ra._machines.user_machine import (
     Timer,
     error_text,
 )
+from otpy.ra._replay_checks import ReplayChecks
 from otpy.ra._state_checks import StateChecks
 from otpy.ra._watches import TimerDue, Watches
 from otpy.runtime._current import current, ends_caller
@@ -147,6 +157,8 @@ class Applier(GenServer["Applying"]):
                 state.answering.reply(
                     caller, ("done", state.agreement.fail_by_hand(index), state.leader)
                 )
+            case AcceptReplay(From() as caller):
+                state.replays.accept(caller)
             case (str(), *_):
                 state.agreement.hear(request)
             case _:
@@ -169,6 +181,8 @@ class Applier(GenServer["Applying"]):
                 state.effects.tick()
             case "check":
                 state.agreement.check()
+            case "digest":
+                state.replays.catch_up()
             case _:
                 pass
 
@@ -214,6 +228,7 @@ class Applying:
         self.agreement = Agreement(self, setup.code)
         self.results = self.agreement.results
         self.checks = StateChecks(self, is_new=not setup.snapshot.members.voters)
+        self.replays = ReplayChecks(self)
         self.replicated.epochs = setup.epochs
         self.watches = Watches(self.replicated, self.propose_value)
         self.queue: deque[Batch] = deque()  # with entries that are committed, and not yet applied
@@ -308,6 +323,7 @@ class Applying:
             self.replicated.begin(decode_exact(self.origin.config))
             self.copies.report_shared()
         self.results.note_loaded(snapshot.index)
+        self.replays.note_loaded(snapshot.index)
         self.term, self.members = snapshot.term, snapshot.members
         self.copies.count_from(snapshot.index)
         self.copies.covered = snapshot.index
@@ -374,6 +390,8 @@ class Applying:
         before = replicated.index
         held = (agreement.stopped or self.results.held) and not again
         usable = self.unread is None and not self.diverged
+        if usable and agreement.term and not self.leads:
+            usable = not self.replays.awaits_records()
         if queue and usable and (not held or before + 1 in self.verdicts.failed):
             self.apply_queue()
         if replicated.index != before:
@@ -396,7 +414,7 @@ class Applying:
             else:
                 with Together():
                     goes_on = self.apply_some(batch, at, piped)
-            if self.checks.compare_index == replicated.index > 0:
+            if self.checks.compare_index == replicated.index > 0 and not self.replays.broken:
                 self.checks.share_digest()
             if not goes_on:
                 break
@@ -457,9 +475,13 @@ class Applying:
                 goes_on = False
                 break
             self.term = term
-            code = codes.get(term)
-            if code and code != agreement.code and command.kind not in BOOKKEEPING:
-                replicated.unconfirmed[code] = index
+            if command.kind not in BOOKKEEPING:
+                code = codes.get(term)
+                if code and code != agreement.code:
+                    replicated.unconfirmed[code] = index
+                if not self.replays.note_command(index, term, index == first + end - 1):
+                    goes_on = False
+                    break
             self.copies.weight += len(data)
             caller = callers.get(index)
             if command.answer:
@@ -473,7 +495,8 @@ class Applying:
                     what = activity_text((index, data))  # nobody else learns of this failure
                     LOG.error("%s: %s has failed: %s", self.cluster, what, outcome.reply.error)
             if command.kind or outcome.effects:
-                self.follow_up(command, outcome, batch.leads, index > self.replayed)
+                leads = batch.leads and not self.replays.in_doubt
+                self.follow_up(command, outcome, leads, index > self.replayed)
                 if self.diverged:
                     break
             if index >= self.copies.due:
@@ -496,6 +519,7 @@ class Applying:
             self.members = read_membership(data)
         if opens:
             self.verdicts.forget_before(term)
+            self.replays.begin_term(term)
             self.lead(term == self.agreement.term)
             if self.leads and self.replicated.format == 2:
                 self.checks.begin_term()
@@ -584,7 +608,7 @@ class Applying:
         if self.agreement.stopped:
             self.answering.reply(query.caller, ("stopped", self.agreement.stopped))
             return
-        if query.index > self.replicated.index:
+        if query.index > self.replicated.index or self.replays.in_doubt:
             self.waiting.append(query)
             if self.queue and not self.agreement.term:
                 self.agreement.ask(awaited=True)
@@ -622,6 +646,8 @@ class Applying:
     def role_changed(self, change: Lead) -> None:
         """Note who leads. The machine's leadership begins with the first entry of the term."""
         self.answering.leader, term = change.leader, change.term if change.leads else 0
+        if change.leader is not None:
+            self.replays.note_leader(change.term)
         if term != self.agreement.term:
             self.lead(False)
         self.agreement.lead(term, change.leader)

@@ -49,6 +49,13 @@ class FailCommand:
 
 
 @dataclass(frozen=True, slots=True)
+class AcceptReplay:
+    """Go on with the state that the leader's replay has given, whatever was recorded."""
+
+    caller: From | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class ReadEntries:
     """Ask the member for commands of its log; it answers with None if one of them is gone."""
 

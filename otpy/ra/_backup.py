@@ -30,16 +30,18 @@ HEADER = FORMAT + b"1\n"
 BLANK = pack(Command(0.0, pack(None), kind="settled", settled=0))
 
 
-class Backup(msgspec.Struct):
+class Backup(msgspec.Struct, omit_defaults=True):
     """The data of a member. The names of all fields within it belong to the format."""
 
     config: MemberConfig
     stored: Stored
     checkpoint: Snapshot | None
+    digest: bytes = b""  # the file by which the member checks a replay
 
     @classmethod
     def of(cls, disk: Disk, cluster: str) -> "Backup":
         """Return what the disk has of a member. Raises ``RaftStoreError``."""
+        digest = disk.store.checkpoints.read_digest(cluster)  # first, so that the log reaches it
         found, lags = disk.ask(lambda: (disk.store.read(cluster), disk.full))
         if lags:
             raise RaftStoreError("the disk is full, and may lack the latest commands")
@@ -48,7 +50,7 @@ class Backup(msgspec.Struct):
         log = Log(found.stored.snapshot, found.stored.entries)
         state = disk.store.checkpoints.latest(cluster, found.config.uid, log.last)
         fits = state is not None and log.term(state.index) == state.term
-        return cls(found.config, found.stored, state if fits else None)
+        return cls(found.config, found.stored, state if fits else None, digest)
 
     @classmethod
     def decode(cls, data: bytes, path: object) -> "Backup":
@@ -73,7 +75,8 @@ class Backup(msgspec.Struct):
         if state is None or len(state.data) > Store.max_snapshot_bytes:
             return self
         entries = stored.entries[state.index - stored.snapshot.index :]
-        return Backup(self.config, replace(stored, snapshot=state, entries=entries), None)
+        stored = replace(stored, snapshot=state, entries=entries)
+        return Backup(self.config, stored, None, self.digest)
 
     def up_to(self, applied: int) -> "Backup":
         """Blank the later commands and their verdicts, so that a restore has none in doubt."""
@@ -84,7 +87,8 @@ class Backup(msgspec.Struct):
                 command = read_command(data)
                 if command.kind != "failed" or read_verdict(command.body)[0] > applied:
                     entries[at] = (term, kind, BLANK)
-        return Backup(self.config, replace(self.stored, entries=entries), self.checkpoint)
+        stored = replace(self.stored, entries=entries)
+        return Backup(self.config, stored, self.checkpoint, self.digest)
 
     def begin_epoch(self, store: Store, cluster: str, name: str, now: float) -> None:
         """Store the data, in one transaction, as the only member of a new epoch."""

@@ -4,7 +4,8 @@ A checkpoint replaces nothing. One that a power cut has torn, or that is damaged
 the member applies the log instead. So no checkpoint is synced.
 
 The same store has the mark of a member that has stopped because its state differs. Nothing
-else records that, so the mark is synced.
+else records that, so the mark is synced. It also has the digest of each member's recent state,
+which ``_state_record.py`` describes.
 
 There are two stores, as for the log: files, and their twin in memory for tests.
 """
@@ -17,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from otpy._system.files import remove_file, replace_file, sync_folder
+from otpy._system.files import BINARY, remove_file, replace_file, sync_folder
 from otpy.ra._machines.epochs import lineage
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack, read_membership
@@ -48,6 +49,14 @@ class Checkpoints(ABC):
     @abstractmethod
     def remove(self, cluster: str, index: int) -> None:
         """Remove a checkpoint."""
+
+    @abstractmethod
+    def write_digest(self, cluster: str, data: bytes) -> None:
+        """Overwrite the beginning of a member's digest file. Raises ``OSError``."""
+
+    @abstractmethod
+    def read_digest(self, cluster: str) -> bytes:
+        """Return a member's digest file, or no bytes if it cannot be read."""
 
     def keep(self, cluster: str, uid: str, one: Snapshot, most: int = 1) -> None:
         """Write a checkpoint, and remove earlier ones so that about ``most`` remain.
@@ -111,6 +120,7 @@ class CheckpointFiles(Checkpoints):
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self._digest_paths: dict[str, Path] = {}  # making a path takes longer than a small digest
 
     def _path(self, cluster: str, index: int | str) -> Path:
         name = hashlib.sha256(cluster.encode()).hexdigest()[:16]  # a cluster may have any name
@@ -147,10 +157,34 @@ class CheckpointFiles(Checkpoints):
     def remove(self, cluster: str, index: int) -> None:
         remove_file(self._path(cluster, index))
 
+    def write_digest(self, cluster: str, data: bytes) -> None:
+        path, flags = self._digest_path(cluster), os.O_WRONLY | os.O_CREAT | BINARY
+        try:
+            file = os.open(path, flags, 0o600)
+        except FileNotFoundError:
+            self.folder.mkdir(mode=0o700, exist_ok=True)
+            file = os.open(path, flags, 0o600)
+        try:
+            os.write(file, data)
+        finally:
+            os.close(file)
+
+    def read_digest(self, cluster: str) -> bytes:
+        try:
+            return self._digest_path(cluster).read_bytes()
+        except OSError:
+            return b""
+
+    def _digest_path(self, cluster: str) -> Path:
+        if cluster not in self._digest_paths:
+            self._digest_paths[cluster] = self._path(cluster, "digest")
+        return self._digest_paths[cluster]
+
     def forget(self, cluster: str, most: int | None = None) -> None:
         super().forget(cluster, most)
         if most is None:
             self._path(cluster, "new").unlink(missing_ok=True)  # a killed program may leave it
+            self._digest_path(cluster).unlink(missing_ok=True)
 
 
 class CheckpointsInMemory(Checkpoints):
@@ -158,6 +192,7 @@ class CheckpointsInMemory(Checkpoints):
 
     def __init__(self) -> None:
         self.kept: dict[tuple[str, int], bytes] = {}
+        self.digests: dict[str, bytes] = {}
 
     def indexes(self, cluster: str) -> list[int]:
         return sorted(index for name, index in list(self.kept) if name == cluster)
@@ -170,3 +205,14 @@ class CheckpointsInMemory(Checkpoints):
 
     def remove(self, cluster: str, index: int) -> None:
         self.kept.pop((cluster, index), None)
+
+    def write_digest(self, cluster: str, data: bytes) -> None:
+        self.digests[cluster] = data
+
+    def read_digest(self, cluster: str) -> bytes:
+        return self.digests.get(cluster, b"")
+
+    def forget(self, cluster: str, most: int | None = None) -> None:
+        super().forget(cluster, most)
+        if most is None:
+            self.digests.pop(cluster, None)

@@ -57,7 +57,8 @@ class Copies:
 
     def saved(self) -> bytes | None:
         """Return a copy of everything; None if it cannot be encoded, or is not to be kept."""
-        if self.applying.diverged or self.applying.unread is not None:
+        applying = self.applying
+        if applying.diverged or applying.unread is not None or applying.replays.expected:
             return None
         try:
             data = self.replicated.save()
@@ -66,6 +67,7 @@ class Copies:
             return None
         self.report_unstorable(None)
         self.report_shared()
+        applying.replays.note_copy()
         return data
 
     def report_shared(self) -> None:

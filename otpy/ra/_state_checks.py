@@ -240,6 +240,7 @@ class StateChecks:
             _, content = common_fingerprint((replicated.version, state), own.leave_out)
             if content != own.content and any(content == one.content for one in digests.values()):
                 replicated.state = replicated.replayed_state(replicated.index)
+                self.applying.replays.forget()
                 self.report(own.index, CHANGED_OUTSIDE)
         except (RuntimeError, NotSendable) as error:  # such a replay gives no member's state
             LOG.warning("%s: the check by replay has failed: %s", self.applying.cluster, error)
@@ -257,6 +258,7 @@ class StateChecks:
         applying, pause = self.applying, self.copy_pause
         applying.diverged, self.copy_pause = True, COPY_PAUSES.after(pause)
         applying.copies.forget(applying.replicated.index)
+        applying.replays.forget()
         self.set_suspect(True)
         self.report(index, f"{cause}. The latest command that failed: {applying.activity.failed}")
         why = f"its state differs, and it asks for that of the leader after {pause:g} s. {cause}"

@@ -35,6 +35,7 @@ class Programs:
 
     def __init__(self, folder, folders):
         self.folder, self.folders, self.running = folder, folders, {}
+        self.hash_seed = 0
 
     def start(self, names, code, otpy="current", prelude=""):
         release = self.folder / f"release-{zlib.crc32(code.encode())}"
@@ -47,7 +48,7 @@ class Programs:
             self.running[name] = start(
                 [PYTHON, "-c", program, name, self.folder],
                 preload=(*forking.NODE, "otpy.ra"),
-                env=env | {"PYTHONHASHSEED": ord(name) % 2},  # members must agree all the same
+                env=env | {"PYTHONHASHSEED": self.hash_seed + ord(name) % 2},  # must not matter
                 cookie="x" * 32,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,

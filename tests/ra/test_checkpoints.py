@@ -113,7 +113,7 @@ def test_rlog_18_a_restart_after_an_orderly_stop_applies_nothing_again(nodes):
         assert ra.process_command("counter", 1).reply == 21
         assert restart("counter") == (21, 0)
         folder = nodes.folder / "a" / "checkpoints"
-        assert len(list(folder.iterdir())) == 1
+        assert len([one for one in folder.iterdir() if not one.match("*-digest")]) == 1
         ra.delete_cluster("counter")
         assert list(folder.iterdir()) == []
 

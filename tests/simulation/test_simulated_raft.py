@@ -83,5 +83,5 @@ def test_a_member_that_acknowledges_before_its_write_is_found(monkeypatch, tmp_p
     monkeypatch.setattr(Disk, "write", hasty)
     monkeypatch.setenv("OTPY_TIMELINES", str(tmp_path))
     crashes = [(3.0, Crash(name, 1.0)) for name in NODES]
-    with pytest.raises(SimulationFailed, match="AssertionError"):
+    with pytest.raises(SimulationFailed, match=r"AssertionError|give a different state"):
         simulate(ledger_holds, seeds=1, start=start, faults=crashes)

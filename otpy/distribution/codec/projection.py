@@ -9,7 +9,7 @@ number and order of long stretches of equal containers in a cycle may not.
 
 Attributes beside the fields do not count, because a copy may lack them.
 
-Raft stores digests with ``loose_dicts``, so a change of that digest needs a new version of its file.
+Raft stores digests with ``loose_dicts``, so changing them needs a new version of its file.
 """
 
 from collections import Counter, defaultdict, deque

@@ -336,6 +336,31 @@ class Machine(Generic[S]):
     of the version with which the cluster was started. A member whose code is older than the version
     in force stays down.
 
+    **Replays.** After a crash, a member applies the commands since its last snapshot or checkpoint
+    again. To check that replay, each member keeps a digest of a recent state on its disk. If the
+    replay gives a different state, the member stops and reports ``raft_stopped``. Its log stays
+    intact, so the previous release can still read it. The member goes on when it gets the state of
+    a leader that has passed the check, or when you call ``ra.accept_replay``.
+
+    Only the state counts. So you may change replies, add a field to a class, rename a class, or
+    add a ``version``. A further key in a dict does make a different state, even if ``init`` adds
+    it. The check is no substitute for a new ``version``, because it cannot see these changes:
+
+    - A change that affects only replies, effects or timers, or whose result a later command has
+      overwritten.
+    - A change that affects only the commands after the latest digest. Digests take at most 2% of
+      the time, so a busy member makes one after the first command of each class or name, and then
+      at intervals. A state of more than 8 MiB, or whose digest takes more than 0.1 s, gets a digest
+      only after a second without commands.
+    - Any change in a release that also removes a class or field of the state, or renames one
+      without ``@formerly``.
+    - Any change if the digest is missing, as it may be after a power cut, or if otpy 0.9 wrote the
+      log.
+
+    Followers apply commands a little later than the leader, so the last ones may be in the digest
+    of the old leader only. If the others restart and answer new commands while that member is away,
+    they keep their state, and only the old leader stops when it returns.
+
     **Large commands.** Suppose that your machine is a queue of large messages. If you keep them in
     the state, they are copied for each snapshot. Instead, set ``keeps_log = True``, keep only
     ``meta.index``, and fetch the command with ``ReadLog``. The log then stays until you return
@@ -546,6 +571,7 @@ class Replicated:
         self.machine = self.machine_of(self.version)
         self.index = 0  # the index of the last entry that was applied
         self.state: Any = None
+        self.latest: Any = None  # the last command that the machine got
         # The latest replies to each client, and when the client was heard last.
         self.sessions: OrderedDict[str, tuple[float, Replies]] = OrderedDict()
         self.long_replies: OrderedDict[tuple[str, int], int] = OrderedDict()  # with their bytes
@@ -739,6 +765,7 @@ class Replicated:
                 return Outcome(None)
             if isinstance(value, NewVersion):
                 machine, version = self.machine_of(value.new), value.new
+        self.latest = value
         source = self.sources.get(command.source)
         if source is None and command.source:
             source = self._source(command.source)

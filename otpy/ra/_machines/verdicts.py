@@ -31,6 +31,7 @@ class Verdicts:
         self.last_verdict = 0  # the index of the latest entry with a verdict
         self.early = (0, 0)  # a settled index, and the entry with a verdict that must come first
         self.failed: dict[int, str] = {}  # the errors of commands, until their verdicts are applied
+        self.first_failed: dict[int, int] = {}  # by term: the first command that its leader failed
         self.codes: dict[int, bytes] = {}  # by term: the digest of its leader's code
         self.seals: dict[int, int] = {}  # by term: the last entry that its leader has applied
         self.undecided: list[tuple[int, int]] = []  # terms with an index; see rule 4 of the results
@@ -62,6 +63,7 @@ class Verdicts:
         if command.kind == "failed":
             failed, error = read_verdict(command.body)
             self.failed.setdefault(failed, error or "")
+            self.first_failed.setdefault(term, failed)
             self.last_verdict = max(self.last_verdict, index)
         elif command.kind == "undecided":
             self.undecided.append((term, read_verdict(command.body)[0]))

@@ -207,7 +207,7 @@ MODULES = [
         key_metrics leader_query leave_and_delete_server local_query lookup_leader members
         members_info pipeline_command process_command remove_member replace_member
         restart_server start start_cluster start_link stop_server transfer_leadership
-        trigger_election try_out backup restore
+        trigger_election try_out backup restore accept_replay
         """,
     ),
     (
@@ -408,7 +408,7 @@ MODULES = [
         aio.ra,
         """
         add_member aux_command consistent_query delete_cluster fail_command force_delete_server
-        force_shrink_to backup restore
+        force_shrink_to backup restore accept_replay
         key_metrics leader_query leave_and_delete_server local_query members members_info
         process_command remove_member replace_member restart_server start start_cluster
         start_link stop_server
