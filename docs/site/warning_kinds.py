@@ -42,18 +42,6 @@ WARNINGS: dict[str, Kind] = {
             "a decorator."
         ),
     ),
-    "callback_mode_as_method": Kind(
-        loggers=("otpy.gen_server",),
-        quote="defines callback_mode as a method, which otpy never calls",
-        cause=(
-            "A `GenStatem` defines `callback_mode` as a method. otpy ignores it, so each event "
-            "goes to the method that is named after the state."
-        ),
-        remedy=(
-            "Declare the mode as a class option, as in `class Door(GenStatem, "
-            'callback_mode="handle_event_function")`.'
-        ),
-    ),
     "full_partition": Kind(
         loggers=("otpy.gen_stage",),
         quote="drops events, because the buffer of a partition is full",
@@ -65,51 +53,6 @@ WARNINGS: dict[str, Kind] = {
             "To make the producer wait for its slowest consumer, give the `PartitionDispatcher` "
             'the option `when_full="wait"`.'
         ),
-    ),
-    "missing_tick_interval": Kind(
-        loggers=("otpy.gen_server",),
-        quote="is never called, because the class has no interval",
-        cause="A class defines `handle_tick` but has no interval, so it gets no ticks.",
-        remedy=(
-            "Give the class the option `every=`, such as `every=60` for a tick each minute. If it "
-            "should get no ticks, write `every=None`."
-        ),
-    ),
-    "misspelt_start_link": Kind(
-        loggers=("otpy.supervisor",),
-        quote="but a supervisor calls start_link; is the name misspelt?",
-        cause=(
-            "A class has a class method whose name is close to `start_link`. A supervisor ignores "
-            "that method, including any name that it gives to the process."
-        ),
-        remedy="Rename the method to `start_link`.",
-    ),
-    "proxy_call_without_request": Kind(
-        loggers=("otpy.gen_server",),
-        quote="which is not a request, so nothing has run",
-        cause=(
-            "A Pykka proxy has called a method of a server that is not a request method, so the "
-            "method has not run."
-        ),
-        remedy="Put `@gen_server.request` above the method, even if the class only inherits it.",
-    ),
-    "request_returns_generator": Kind(
-        loggers=("otpy.gen_server",),
-        quote="a generator, whose code runs in the caller",
-        cause=(
-            "A request method has returned a generator. Its code runs in the caller instead of the "
-            "server, so its changes to the state are not saved."
-        ),
-        remedy="Return a list instead.",
-    ),
-    "request_returns_ok": Kind(
-        loggers=("otpy.gen_server",),
-        quote="which goes to the caller and does not replace the state",
-        cause=(
-            "A request method has returned `Ok(...)`, as `init` does. The caller gets that object "
-            "as the reply, and it does not replace the state."
-        ),
-        remedy="Return the reply itself, or `Reply(reply, new_state)`.",
     ),
     "returned_starter": Kind(
         loggers=("otpy.supervisor",),
@@ -145,15 +88,6 @@ WARNINGS: dict[str, Kind] = {
             "silence the warning."
         ),
     ),
-    "swapped_state_parameter": Kind(
-        loggers=("otpy.gen_server",),
-        quote="seems to have swapped two parameters",
-        cause=(
-            "A callback such as `handle_info` has the parameter `state` first, so that parameter "
-            "gets the message. Only request methods take the state first."
-        ),
-        remedy="Swap the parameters, as in `handle_info(self, message, state)`.",
-    ),
     "uncopied_context_variable": Kind(
         loggers=("otpy.peer",),
         quote="cannot be copied, so an isolated task lacks it",
@@ -166,24 +100,6 @@ WARNINGS: dict[str, Kind] = {
             "Otherwise you can silence the warning."
         ),
     ),
-    "unused_backoff": Kind(
-        loggers=("otpy.supervisor",),
-        quote="has backoff=, but is never restarted",
-        cause=(
-            'A child has `backoff=`, but its restart type is "temporary", which is the default for '
-            "tasks. Such a child is never restarted."
-        ),
-        remedy='To keep it running, give it `restart="permanent"`. Otherwise remove `backoff=`.',
-    ),
-    "unused_callback": Kind(
-        loggers=("otpy.gen_server",),
-        quote="but otpy calls that only for the process of a key",
-        cause=(
-            "A class has `save_state`, but was started as an ordinary server. Only a horde calls "
-            "that callback, so the state is not saved."
-        ),
-        remedy="Let a horde start the server, by sending it requests with `horde.call`.",
-    ),
     "unused_stream": Kind(
         loggers=("otpy.task",),
         quote="for any item, because its result was never iterated",
@@ -192,27 +108,6 @@ WARNINGS: dict[str, Kind] = {
             "has run."
         ),
         remedy="Loop over the stream, or pass it to `list`.",
-    ),
-    "wrong_kind_of_name": Kind(
-        loggers=("otpy.gen_server",),
-        quote="a cast to … was dropped",
-        cause=(
-            "A cast was dropped because no process has its name, and the name seems to be of the "
-            'wrong kind. For example, the cast went to `"mailer"`, but the server has the name '
-            '`Global("mailer")`.'
-        ),
-        remedy="Use the name that the end of the message suggests.",
-    ),
-    # Values that travel or are saved.
-    "unknown_request_argument": Kind(
-        loggers=("otpy.gen_server",),
-        quote="on this node, and runs without it",
-        cause=(
-            "A caller has passed an optional argument that the request method lacks on this node, "
-            "so the method has run without it. The caller usually runs another release of your "
-            "program."
-        ),
-        remedy="Deploy the new parameter to all nodes before callers begin to pass it.",
     ),
     # Hordes and durable servers.
     "changed_read_only_state": Kind(

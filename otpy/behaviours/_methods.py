@@ -4,17 +4,27 @@
 gives it to ``call_method`` or ``cast_method``, in place of ``handle_call`` or ``handle_cast``.
 """
 
-from collections.abc import Callable, Coroutine
+import sys
+from collections import ChainMap
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial, wraps
-from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
+from opcode import opmap
+from types import (
+    AsyncGeneratorType,
+    CoroutineType,
+    FrameType,
+    FunctionType,
+    GeneratorType,
+    MethodType,
+)
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 import msgspec
 
+from otpy.behaviours._bytecode import IS_KNOWN_PYTHON, Called, Path, discarded_values, looked_up
 from otpy.behaviours._read_only import ReadOnlyCheck
 from otpy.behaviours._requests import Request
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
-from otpy.runtime._mistakes import warn_once, warning_named
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.logger import logger
 from otpy.runtime.source_lines import drop_old_raises
@@ -24,7 +34,7 @@ from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.names import FORMER_NAMES
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple, type_of
+from otpy.terms.values import is_tuple, same, type_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -34,6 +44,10 @@ T_co = TypeVar("T_co", covariant=True)
 LOG = logger("otpy.gen_server")
 NOBODY = object()  # passed as ``from_`` when a request comes as a cast, and so has no caller
 Expected = type[Exception] | tuple[type[Exception], ...]
+POP_TOP = opmap.get("POP_TOP") if IS_KNOWN_PYTHON else None
+HAS_DEFAULT, IS_NEEDED = "=", "!"  # prefixes of names in ``MethodCall.optional``
+OK = "returns Ok(...), which is only for init. Return the reply itself, or Reply(reply, new_state)"
+GENERATOR = "returns a generator, whose code would not run in the server. Return a list instead"
 
 
 class MethodCall(msgspec.Struct, Request[Any], frozen=True):
@@ -42,7 +56,10 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
     owner: str  # the name of the class, for reports
     name: str
     arguments: dict[str, Any]
-    optional: list[str]  # the sender's parameters with defaults, which a server may lack
+    # The sender's parameters with defaults. A server may lack such a parameter if the argument is
+    # that default, which a further entry "=name" says. For any other argument, "!name" replaces the
+    # name, because a node of 0.9 ignores each unknown argument whose name it finds here.
+    optional: list[str]
 
     # ``CallExit`` adds this to its text if an exception has ended the server.
     _otpy_crash_hint = (
@@ -54,6 +71,14 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
     def __repr__(self) -> str:
         arguments = ", ".join(f"{name}={value!r}" for name, value in self.arguments.items())
         return f"{self.owner}.{self.name}({arguments})"
+
+
+def unmarked(request: Any) -> Any:
+    """Return a request without the marks in ``optional``, on which no derived id may depend."""
+    if type(request) is not MethodCall:
+        return request
+    names = [x.removeprefix(IS_NEEDED) for x in request.optional if not x.startswith(HAS_DEFAULT)]
+    return msgspec.structs.replace(request, optional=names)
 
 
 def request_name(request: object) -> str:
@@ -119,11 +144,10 @@ class RequestMethod(Generic[S, P, T_co]):
             )
         self.signature, self.state_name = whole.replace(parameters=named), own[1].name
         self.positional = tuple(one.name for one in named if one.kind < one.KEYWORD_ONLY)
-        self.optional = [one.name for one in named if one.default is not one.empty]
+        self.defaults = {one.name: one.default for one in named if one.default is not one.empty}
+        self.optional = [*self.defaults]
         self.known = frozenset(one.name for one in named)
         self.required = self.known.difference(self.optional)
-        self.ignored: set[str] = set()  # the unknown arguments that have been logged
-        self.has_warned = False  # of its reply, in an isolated server, which has no node
         self.name = ""
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -131,7 +155,7 @@ class RequestMethod(Generic[S, P, T_co]):
             self.name, self.build = name, self._builder(owner.__name__, name)
 
     def _builder(self, owner: str, name: str) -> Callable[..., MethodCall]:
-        positional, optional = self.positional, self.optional
+        positional, optional, required = self.positional, self.optional, len(self.required)
         checked: set[Any] = set()  # the forms of calls that are known to fit the signature
 
         @wraps(self.function, updated=())
@@ -146,10 +170,22 @@ class RequestMethod(Generic[S, P, T_co]):
                         text += f"; the server itself passes its state as {self.state_name!r}"
                     raise TypeError(text) from None
                 checked.add(form)
+            try:
+                caller = sys._getframe(1)
+                code, at = caller.f_code.co_code, caller.f_lasti + 2
+                while not code[at]:  # skip the inline caches of the call
+                    at += 2
+            except (ValueError, IndexError):  # no Python code has called this function
+                pass
+            else:
+                if code[at] == POP_TOP:
+                    self._refuse_if_discarded(caller, at)
             at = 0
             for value in args:  # much faster than ``zip`` or ``enumerate`` for a few values
                 arguments[positional[at]] = value
                 at += 1  # noqa: SIM113
+            if len(arguments) > required:
+                return MethodCall(owner, name, arguments, self._marked(arguments))
             return MethodCall(owner, name, arguments, optional)
 
         vars(build)["__signature__"] = self.signature
@@ -170,17 +206,47 @@ class RequestMethod(Generic[S, P, T_co]):
         unknown = given.keys() - self.known
         if missing := self.required.difference(given):
             return f"{name} needs the argument {min(missing)!r}"
-        if needed := unknown.difference(request.optional):
-            return f"{name} takes no argument {min(needed)!r}"
-        for one in sorted(unknown - self.ignored):
-            LOG.warning(
-                "%s has no parameter %r on this node, and runs without it",
-                name,
-                one,
-                extra=warning_named("unknown_request_argument"),
+        if needed := [one for one in unknown if HAS_DEFAULT + one not in request.optional]:
+            return (
+                f"{name} takes no argument {min(needed)!r}; if it is new, deploy it to all nodes "
+                "before you pass it"
             )
-        self.ignored |= unknown
         return {one: value for one, value in given.items() if one in self.known}
+
+    def _marked(self, arguments: dict[str, Any]) -> list[str]:
+        """Return ``MethodCall.optional`` for a request that passes an optional argument."""
+        marked = self.optional.copy()
+        for at, (name, default) in enumerate(self.defaults.items()):
+            if name not in arguments:
+                continue
+            value = arguments[name]
+            if type(value) is type(default) and same(value, default):
+                marked.append(HAS_DEFAULT + name)
+            else:
+                marked[at] = IS_NEEDED + name
+        return marked
+
+    def _refuse_if_discarded(self, caller: FrameType, offset: int) -> None:
+        """Raise ``TypeError`` if the value that a frame discards at ``offset`` is this request.
+
+        It may be another value, as in ``requests.extend(map(Cart.add, items))``.
+        """
+        names = ChainMap(caller.f_locals, caller.f_globals)
+        origins = discarded_values(caller.f_code, offset)
+        if all(isinstance(one, Path) and self._is_built_by(one, names) for one in origins):
+            raise TypeError(
+                f"{self.function.__qualname__}(...) only builds a request, and this line throws it "
+                "away. Pass it to a function such as gen_server.call or horde.call. Within the "
+                f"server, write self.{self.name}({self.state_name}, ...)"
+            )
+
+    def _is_built_by(self, call: Path, names: Mapping[str, Any]) -> bool:
+        steps = call.steps[:-1]
+        callee = looked_up(names, call.variable, steps)
+        is_own_class = steps[-2:] == ("__class__", self.name) or (
+            call.variable == "type" and steps == (Called(1), self.name)
+        )
+        return type(callee) is RequestMethod or callee is self.build or is_own_class
 
 
 Methods = dict[str, RequestMethod[Any, ..., Any]]
@@ -214,6 +280,13 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     function that calls or casts. A cast discards the reply. Instead of a plain reply, the method
     can return ``Reply`` to replace the state, ``NoReply`` to answer later, or ``Stop`` to end the
     server.
+
+    **Mistakes that otpy refuses.** A line such as ``Auction.bid(5)`` that throws the request away
+    raises ``TypeError``. A method that assigns to the state's parameter without returning a new
+    state, or that returns ``Ok`` or a generator, raises ``BadArgument`` in the ``class`` statement.
+    If the mistake depends on a helper, a decorator or the type of the state, the start fails or the
+    request crashes the server, and a durable server saves nothing of that request. The checks for a
+    discarded request and for an assignment read bytecode, so they need CPython 3.15 or earlier.
 
     **Expected exceptions.** ``raises`` is an exception class, or a tuple of classes. If the method
     raises one of them, the exception is raised in the caller, or logged after a cast. The server
@@ -253,9 +326,10 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     Type checkers cannot tell whether the pid to which you send a request belongs to a server of the
     right class.
 
-    **Deploys.** If the server's code lacks the method, or has other required parameters, the call
-    raises ``NotHandled`` with the reason ``("unknown_request", why)``. The server keeps running. If
-    the request was a cast, the server logs it and drops it.
+    **Deploys.** If the server's code lacks the method, needs another argument, or does not know one
+    of the arguments, the call raises ``NotHandled`` with the reason ``("unknown_request", why)``.
+    The server keeps running. If the request was a cast, the server logs it and drops it. An unknown
+    argument is ignored only if it equals the default that the caller's code has for it.
 
     The decorator raises ``BadArgument`` if the method or an option is not valid.
     """
@@ -330,10 +404,12 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
         return _failed(error) if check is None else check.passed(_failed(error))
     kind = type_of(result)
     if kind is CoroutineType:
-        result = _awaited(host, method, result)
+        result = _awaited(server, method, state, result)
         return result if check is None else check.awaited(result)
     if kind is Ok or kind is GeneratorType or kind is AsyncGeneratorType:
-        _warn_of_reply(host, method, result)
+        raise _bad_reply(method, result)
+    if server._otpy_doubts:
+        _judge(server, method.name, state, result)
     if kind not in server._otpy_results:
         if from_ is NOBODY and check is None:
             return None
@@ -346,40 +422,29 @@ def _failed(error: Exception) -> Reply[Any]:
     return Reply(Failure(error))
 
 
-async def _awaited(host: Any, method: RequestMethod[Any, ..., Any], result: Any) -> Any:
+async def _awaited(
+    server: Any, method: RequestMethod[Any, ..., Any], state: Any, result: Any
+) -> Any:
     try:
         result = await result
     except method.raises as error:
         return _failed(error)
     if type(result) in (Ok, GeneratorType, AsyncGeneratorType):
-        _warn_of_reply(host, method, result)
-    return result if type(result) in host.module._otpy_results else Reply(result)
+        raise _bad_reply(method, result)
+    if server._otpy_doubts:
+        _judge(server, method.name, state, result)
+    return result if type(result) in server._otpy_results else Reply(result)
 
 
-def _warn_of_reply(host: Any, method: RequestMethod[Any, ..., Any], reply: object) -> None:
-    if type(reply) is Ok:
-        mistake = (
-            "Ok(...), which goes to the caller and does not replace the state. Return the reply "
-            "itself, or Reply(reply, new_state)"
-        )
-        _warn_of_request("request_returns_ok", host, method, mistake)
-    else:
-        mistake = (
-            "a generator, whose code runs in the caller, where its changes are not saved. Return a "
-            "list instead"
-        )
-        _warn_of_request("request_returns_generator", host, method, mistake)
+def _bad_reply(method: RequestMethod[Any, ..., Any], reply: object) -> TypeError:
+    if type(reply) is GeneratorType:
+        reply.close()
+    return TypeError(f"{method.function.__qualname__} {OK if type(reply) is Ok else GENERATOR}")
 
 
-def _warn_of_request(
-    kind: str, host: Any, method: RequestMethod[Any, ..., Any], mistake: str
-) -> None:
-    text = f"The request {type(host.module).__qualname__}.{method.name} has returned {mistake}"
-    if hasattr(host, "proc"):
-        warn_once(host.proc.node, kind, text)
-    elif not method.has_warned:
-        method.has_warned = True
-        LOG.warning("%s", text, extra=warning_named(kind))
+def _judge(server: Any, name: str, state: Any, result: Any) -> None:
+    for doubt in server._otpy_doubts.get(name, ()):
+        doubt.judge(server, state, result)
 
 
 def cast_method(host: Any, request: MethodCall, state: Any, /) -> Any:

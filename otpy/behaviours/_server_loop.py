@@ -10,7 +10,7 @@ from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
 from otpy.behaviours._methods import MethodCall, Methods, call_method, cast_method
 from otpy.behaviours._singleton.holders import allowance_of
-from otpy.behaviours._ticker import Ticker, stall_time, warn_of_missing_interval
+from otpy.behaviours._ticker import Ticker, stall_time
 from otpy.behaviours.results import (
     UNSET,
     CallResult,
@@ -114,8 +114,11 @@ class Loop(BehaviourLoop):
     def init_done(self, result: InitResult[Any]) -> Any:
         if isinstance(result, Ok) and _has_valid_timeout(result):
             self.state = result.state
-            if self.module._otpy_lacks_every:  # only now is it known not to be a mere base class
-                warn_of_missing_interval(self.proc, type_of(self.module))
+            if self.module._otpy_doubts and self.module._otpy_isolation is None:
+                try:
+                    self.module._otpy_check_first_state(result)
+                except TypeError as error:
+                    self._init_failed(error)
             self.begin_ticks()
             self.answer_starter(True, self.proc.pid)
             return self._after(result)

@@ -3,7 +3,6 @@
 from typing import Any, Final, NamedTuple
 
 from otpy.behaviours._loop import OwnItem
-from otpy.runtime._mistakes import warn_once
 from otpy.runtime._watch.stalls import STALL_TIME
 from otpy.runtime.process_state import Process
 from otpy.terms.backoff import FIRST_PAUSE, Backoff
@@ -72,11 +71,6 @@ def checked_interval(cls: type, every: Any) -> float:
             f"class {cls.__name__}: every={shown(every)}; expected seconds above 0, or a timedelta"
         )
     return float(seconds)
-
-
-def warn_of_missing_interval(proc: Process, cls: type) -> None:
-    """Warn that a class has started with ``handle_tick``, but without ``every=``."""
-    warn_once(proc.node, "missing_tick_interval", missing_interval(cls))
 
 
 def missing_interval(cls: type) -> str:

@@ -112,7 +112,7 @@ class ChildSpec(DataClass, frozen=True):
       do not count towards ``max_restarts``. False means no pause, and None leaves the choice to the
       supervisor. With None, a singleton still pauses if it fails to start at a takeover, and the
       node reports ``child_failing`` at once. A ``backoff`` does not make a "temporary" child
-      restart, so the log warns of that combination.
+      restart, so the start of such a child fails.
 
     If a permanent child ends normally, its supervisor logs an error, as in OTP. If you have given
     the child a ``backoff``, such ends are expected, and get only a warning. ``Command``, ``every=``

@@ -11,7 +11,7 @@ from django import db
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 
-from otpy.behaviours._ticker import missing_interval, missing_tick
+from otpy.behaviours._ticker import missing_tick
 from otpy.cluster.options import INTERNAL, NAMES
 from otpy.cron.options import check_options, read_entries
 from otpy.cron.trees import classes_in, crons_in
@@ -69,8 +69,8 @@ def _tick_mistakes(tree: Any) -> Iterator[str]:
     servers: list[Any] = [cls for cls, _ in classes_in(tree) if GenServer in cls.__mro__]
     for cls in dict.fromkeys(servers):
         tick = inspect.getattr_static(cls, "handle_tick")
-        if cls._otpy_lacks_every:
-            yield missing_interval(cls)
+        if cls._otpy_flaw:
+            yield cls._otpy_flaw
         elif cls._otpy_every is None:
             continue
         elif tick is vars(GenServer)["handle_tick"]:

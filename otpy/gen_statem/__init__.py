@@ -94,6 +94,7 @@ from otpy.behaviours._callback_module import (
     CodeChangeRefused,
     successor,
 )
+from otpy.behaviours._rebinding import judged
 from otpy.behaviours._requests import Untyped, check_response, send_request, waits_as
 from otpy.behaviours._start import check_not_async, entered, start_and_wait
 from otpy.behaviours.results import IGNORE, Ignore
@@ -148,7 +149,6 @@ from otpy.gen_statem._machines.types import (
     UpdateStateTimeout,
     UpdateTimeout,
 )
-from otpy.gen_statem._mistakes import warn_of_mode_method
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag
@@ -206,7 +206,12 @@ class GenStatem(CallbackModule, Generic[S, D]):
             check_flag(f"class {cls.__name__}: state_enter", state_enter)
             cls.state_enter = state_enter
         super().__init_subclass__(**options)
-        warn_of_mode_method(cls, GenStatem)
+        if callable(cls.callback_mode):
+            cls._otpy_flaw = (
+                f"class {cls.__qualname__} defines callback_mode as a method, which otpy never "
+                f"calls; write class {cls.__name__}(GenStatem, "
+                "callback_mode='handle_event_function'), or 'state_functions'"
+            )
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
@@ -294,6 +299,8 @@ class GenStatem(CallbackModule, Generic[S, D]):
                 f"{type(self).__qualname__} has no state function for {shown(state)}; expected "
                 "a str that names a method (event_type, content, data)"
             )
+        if state in self._otpy_doubts:
+            return judged(self, state, self._otpy_doubts[state])
         function: StateFunction = found
         return function
 

@@ -16,7 +16,7 @@ import msgspec
 
 from otpy import gen_server
 from otpy.behaviours import _sys_protocol
-from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._callback_module import CallbackModule, instance_of
 from otpy.behaviours._loop import NOW, BehaviourLoop
 from otpy.behaviours.results import Ignore
 from otpy.gen_statem._machines import types as types
@@ -66,7 +66,7 @@ def _accepts(is_task: bool, module: Any) -> bool:
     if not (isinstance(module, type) and issubclass(module, CallbackModule)):
         return False
     mode = getattr(module, "callback_mode", None)
-    return mode is not None and (is_task or not module._otpy_is_async)
+    return mode is not None and not callable(mode) and (is_task or not module._otpy_is_async)
 
 
 class StatemLoop(BehaviourLoop):
@@ -234,7 +234,7 @@ class StatemLoop(BehaviourLoop):
         module = self.engine.modules[-1]
         if module is not type_of(self.module):
             if module not in self.instances:
-                self.instances[module] = module()
+                self.instances[module] = instance_of(module)
             self.module = self.instances[module]
         return effects
 

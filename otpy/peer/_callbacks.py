@@ -73,6 +73,8 @@ class Callbacks:
         result = self._run(self.module.init, arg)
         if isinstance(result, Stop):
             return (STOP,), _reason(result.reason)
+        if isinstance(result, Ok):
+            self.module._otpy_check_first_state(result)
         return self._result(result, (Ok,))
 
     def call(self, talk: Conversation, value: Packed, caller: list[Any], tag: str) -> Result:

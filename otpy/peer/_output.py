@@ -17,7 +17,6 @@ from otpy.distribution.codec import PLAIN
 from otpy.peer._conversation import MAIN_IN_CHILD, described, rebuilt
 from otpy.peer._pickling import Made, or_else
 from otpy.peer._wire import Packed, pack
-from otpy.runtime._mistakes import AT_IMPORT
 from otpy.runtime.logger import HOOKS, is_enabled
 from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.texts import shown
@@ -57,7 +56,7 @@ def log(value: Packed) -> None:
     record = logging.makeLogRecord(value.open())
     logger = logging.getLogger(record.name)
     HOOKS.restore()
-    if is_enabled(logger, record.levelno) and not hasattr(record, AT_IMPORT):
+    if is_enabled(logger, record.levelno):
         try:
             logger.handle(record)
         except Exception:  # noqa: BLE001 - handlers and filters are user code

@@ -27,11 +27,3 @@ OWN_MAIN_THREAD = (
 
 # Optional callbacks that higher layers, such as hordes, look for. No base class defines them.
 OPTIONAL_CALLBACKS = ("hand_off", "handle_alarm", "load_state", "save_state")
-# The warning to log if a class defines one of these callbacks, but is started as an ordinary
-# server.
-UNUSED_CALLBACKS = {
-    "save_state": (
-        "{cls} has save_state, but otpy calls that only for the process of a key, so this server "
-        "is not saved; reach it with horde.call(horde, ({cls}, key), request)"
-    ),
-}

@@ -291,7 +291,7 @@ def test_a_task_gets_process_exit_when_the_term_around_its_block_has_ended(kind)
             await heartbeats[-1].begin()
 
         class Leading(Leader, election=leads):
-            async def elected(self, lease, state):
+            async def elected(self, state, lease):
                 await begin()
 
         async def child():

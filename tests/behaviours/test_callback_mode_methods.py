@@ -1,11 +1,10 @@
-"""The log explains a ``callback_mode`` that is written as a method, as Erlang's is."""
+"""A ``callback_mode`` that is written as a method, as Erlang's is, fails the start."""
 
 from functools import cached_property
 
 import pytest
 
-from otpy import GenStatem, gen_statem
-from otpy.runtime._mistakes import AT_IMPORT
+from otpy import BadArgument, GenStatem, gen_statem
 
 ONE_FUNCTION = "handle_event_function"
 
@@ -38,7 +37,7 @@ def handler_of(cls):
     return handler
 
 
-def test_a_mode_that_takes_effect_gets_no_warning(node, caplog):
+def test_a_mode_that_takes_effect_is_accepted(node):
     class Undecided(Door):
         pass
 
@@ -73,26 +72,23 @@ def test_a_mode_that_takes_effect_gets_no_warning(node, caplog):
     classes = [Option, Inherited, Attribute, Property, Cached, MethodAndOption]
     classes += [MixinAndOption, HiddenMixin, SetLater]
     assert {handler_of(cls) for cls in classes} == {"handle_event"}
-    assert caplog.records == []
 
 
 @pytest.mark.parametrize("method", [mode, classmethod(mode), staticmethod(mode)])
-def test_a_method_gets_one_warning_and_means_state_functions(node, caplog, method):
+def test_a_method_fails_the_start_unless_a_subclass_has_the_option(node, method):
     class Ported(Door):
         callback_mode = method
 
     class Inherited(Ported):
         pass
 
-    assert handler_of(Ported) == handler_of(Inherited) == "closed"
-    [record] = caplog.records
-    assert record.levelname == "WARNING"
-    assert "class Ported(GenStatem, callback_mode='handle_event_function')" in record.getMessage()
-    assert hasattr(record, AT_IMPORT)
-
-
-def test_the_method_of_a_mixin_gets_a_warning(caplog):
-    class Ported(Mixin, Door):
+    class Mixed(Mixin, Door):
         pass
 
-    assert "Ported defines callback_mode as a method" in caplog.text
+    class Mended(Ported, callback_mode=ONE_FUNCTION):
+        pass
+
+    for cls in (Ported, Inherited, Mixed):
+        with pytest.raises(BadArgument, match=rf"class {cls.__name__}\(GenStatem, callback_mode="):
+            handler_of(cls)
+    assert handler_of(Mended) == "handle_event"

@@ -1,4 +1,4 @@
-"""The wrong kind of name, and ``handle_tick`` without an interval, are explained."""
+"""The wrong kind of name, and ``handle_tick`` without an interval, are refused with advice."""
 
 import asyncio
 from contextlib import closing
@@ -13,6 +13,7 @@ from otpy import (
     NotRegistered,
     Pg,
     Reply,
+    StartError,
     agent,
     aio,
     gen_server,
@@ -23,7 +24,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.testing import ClusterSimulation, eventually
+from otpy.testing import ClusterSimulation
 
 USE_GLOBAL = "use Global('stock')"
 
@@ -71,7 +72,7 @@ def test_the_other_kind_of_name_is_suggested_and_the_reason_stays(start_supervis
 
 
 @pytest.mark.parametrize("quorum", [None, 3])
-def test_a_holder_on_another_node_is_suggested_to_every_kind_of_sender(quorum, caplog):
+def test_a_holder_on_another_node_is_suggested_to_every_kind_of_sender(quorum):
     with closing(ClusterSimulation(1)) as sim:
         a, b, _ = sim.nodes
         sim.let_pass(30.0)
@@ -82,12 +83,20 @@ def test_a_holder_on_another_node_is_suggested_to_every_kind_of_sender(quorum, c
             assert USE_GLOBAL in str(failure(gen_server.call, "stock", "get"))
             assert USE_GLOBAL in str(failure(gen_server.call, "stock", "get", 0.1, wait=True))
             assert USE_GLOBAL in str(failure(process.send, "stock", "hello"))
-            for name in ("stock", "stock", "nobody"):
-                gen_server.cast(name, "add")
+            for cast in (gen_server.cast, gen_statem.cast):
+                assert USE_GLOBAL in str(failure(cast, "stock", "add"))
+            gen_server.cast("nobody", "add")
+            gen_server.abcast("stock", "add")
 
         sim.call(b, send)
-    eventually(lambda: USE_GLOBAL in caplog.text)
-    assert caplog.text.count("a cast to") == 1
+
+
+def test_a_cast_to_the_wrong_kind_of_name_raises(start_supervised):
+    start_supervised(Stock)
+    start_supervised(Cart)
+    for name in ("stock", Global("cart"), Stock):
+        assert "cannot arrive" in str(failure(gen_server.cast, name, "add"))
+    gen_server.cast(Global("nobody"), "add")
 
 
 def test_the_name_of_an_election_points_to_election_call(start_supervised):
@@ -117,8 +126,7 @@ class IsolatedReport(Report, isolated=True):
 
 def start_keys(start):
     start(horde.child_spec(name="reports"))
-    for key in (1, 2):
-        horde.call("reports", (Report, key), "get", timeout=60)
+    horde.call("reports", (Report, 1), "get", timeout=60)
 
 
 @pytest.mark.parametrize(
@@ -131,13 +139,12 @@ def start_keys(start):
         pytest.param(lambda start: start(IsolatedReport), id="isolated"),
     ],
 )
-def test_a_tick_without_an_interval_is_reported_once(start_supervised, caplog, run):
-    run(start_supervised)
-    eventually(lambda: "every=60" in caplog.text)
-    assert caplog.text.count("Report is never called") == 1
+def test_a_tick_without_an_interval_fails_the_start(start_supervised, run):
+    with pytest.raises(StartError, match=r"Report is never called.*every=60"):
+        run(start_supervised)
 
 
-def test_a_subclass_may_give_the_interval_or_turn_the_ticks_off(start_supervised, caplog):
+def test_a_subclass_may_give_the_interval_or_turn_the_ticks_off(start_supervised):
     class Hourly(Report, every=3600):
         pass
 
@@ -147,7 +154,5 @@ def test_a_subclass_may_give_the_interval_or_turn_the_ticks_off(start_supervised
     class AlsoNever(Never):
         pass
 
-    for child in (Hourly, Never, AlsoNever, Stock, Report):
-        start_supervised(child)
-    eventually(lambda: "handle_tick of Report" in caplog.text)
-    assert caplog.text.count("is never called") == 1
+    for child in (Hourly, Never, AlsoNever):
+        assert gen_server.call(start_supervised(child), "get") == "ok"

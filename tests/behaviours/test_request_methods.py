@@ -18,7 +18,6 @@ from otpy import (
     Global,
     MaybeHandled,
     NotHandled,
-    Ok,
     Reply,
     Stop,
     aio,
@@ -92,10 +91,11 @@ def hold_an_auction(ask, tell):
     assert type(ask(Auction.echo(KeyError()))) is KeyError
     assert ask(Auction.later()) == "at last"
 
-    assert ask(Newer.bid("USD", 7)) == 7
+    assert ask(Newer.bid("EUR", 7)) == 7
     for unknown, why in (
         (Newer.helper(), "has no request 'helper'"),
         (Newer.bid(), "needs the argument 'price'"),
+        (Newer.bid("USD", 8), "takes no argument 'currency'"),
         (Newer.show("en"), "takes no argument 'language'"),
         ("helper", r"expected \w+.bid\(...\) or"),
     ):
@@ -195,20 +195,27 @@ def test_a_server_without_methods_refuses_one_and_keeps_its_callbacks_beside_new
     assert (call(pid, Auction.bid(5)), call(pid, "old")) == (5, "OLD")
 
 
-def test_failed_casts_are_logged_and_an_ignored_argument_only_once(start_supervised):
-    class Fresh(Auction):
-        @request(raises=TooLow)
-        def bid(self, lot, price):
-            return super().bid(lot, price)
-
-    pid = start_supervised(Fresh)
+def test_failed_casts_are_logged(start_supervised):
+    pid = start_supervised(Auction)
     with capture_log() as log:
-        for message in (Newer.bid("USD", 1), Newer.bid("USD", 1), Newer.helper(), "helper"):
+        for message in (Newer.bid("USD", 1), *[Newer.bid("EUR", 1)] * 2, Newer.helper(), "helper"):
             cast(pid, message)
         eventually(lambda: "The cast 'helper' is dropped" in log.text)
-    assert log.text.count("has no parameter 'currency'") == 1
+    assert "takes no argument 'currency'" in log.text
     assert "The cast Newer.bid has failed: TooLow('bid more than 1')" in log.text
     assert "has no request 'helper'" in log.text
+
+
+@pytest.mark.parametrize("value", [True, 0, None, [False]])
+def test_only_the_default_itself_of_an_unknown_argument_is_ignored(start_supervised, value):
+    class Careful(GenServer):
+        @request
+        def echo(self, lot, value, dry_run=False): ...
+
+    pid = start_supervised(Auction)
+    assert call(pid, Careful.echo(1)) == call(pid, Careful.echo(1, dry_run=False)) == 1
+    with pytest.raises(NotHandled, match="takes no argument 'dry_run'"):
+        call(pid, Careful.echo(1, value))
 
 
 def test_a_cast_may_answer_its_caller_and_stop(node):
@@ -292,7 +299,7 @@ def test_an_error_hides_a_secret_argument(node):
 
 
 def method(self, state):
-    return Ok(state)
+    return state
 
 
 def wrapped(function):

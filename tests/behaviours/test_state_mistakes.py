@@ -1,7 +1,7 @@
-"""The log explains a state that a restart reuses, and a callback that takes the state first."""
+"""The log explains a state that a restart reuses."""
 
 from dataclasses import dataclass
-from functools import partial, wraps
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -121,43 +121,3 @@ def test_that_is_true_of_a_dynamic_child_too(simulated, caplog, parent, module):
 def test_an_immutable_or_fresh_state_gets_no_such_line(simulated, caplog, child):
     begin(sim := simulated(1), A, child)
     assert HINT not in crash(sim, caplog)
-
-
-def swapped(self, state, message):
-    pass
-
-
-async def swapped_async(self, state, message, /):
-    pass
-
-
-@pytest.mark.parametrize("name", ["handle_info", "handle_cast", "handle_continue"])
-@pytest.mark.parametrize("callback", [swapped, swapped_async, wraps(swapped)(lambda *_: None)])
-def test_a_callback_that_takes_the_state_first_gets_a_warning(caplog, name, callback):
-    type("Shop", (GenServer,), {name: callback})
-    [text] = caplog.messages
-    assert text.startswith("class Shop ")
-    assert text.endswith(f"write {name}(self, message, state)")
-
-
-def test_one_warning_covers_all_callbacks_with_mixins_and_subclasses(caplog):
-    mixin = type("Mixin", (), {"handle_info": swapped})
-    base = type("Shop", (mixin, GenServer), {"handle_cast": swapped})
-    type("Branch", (base,), {})
-    [text] = caplog.messages
-    assert "handle_info(self, message, state) and handle_cast(" in text
-
-
-@pytest.mark.parametrize(
-    "callback",
-    [
-        lambda self, message, state: None,
-        lambda self, state, _state: None,
-        lambda *args: None,
-        staticmethod(lambda message, state, more=None: None),
-        None,
-    ],
-)
-def test_other_callbacks_get_none(caplog, callback):
-    type("Shop", (GenServer,), {"handle_cast": callback})
-    assert caplog.messages == []

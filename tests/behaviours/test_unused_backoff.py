@@ -1,6 +1,5 @@
-"""A ``backoff`` on a child that is never restarted gets a warning, unless otpy has implied it."""
+"""A ``backoff`` on a child that is never restarted fails its start, unless otpy has implied it."""
 
-import re
 from functools import partial
 
 import pytest
@@ -10,6 +9,7 @@ from otpy import (
     ChildSpec,
     Command,
     GenServer,
+    StartError,
     Task,
     dynamic_supervisor,
     horde,
@@ -92,40 +92,35 @@ def warnings_of(caplog, start):
         (child_spec(Job, backoff=(1, 60)), "Job"),
     ],
 )
-def test_the_warning_names_the_child_and_the_remedy(caplog, child, name):
-    (text,) = warnings_of(caplog, lambda: supervisor.start_link([child]))
-    assert f"The child {__name__}.{name} has backoff=" in text
-    assert 'restart="permanent"' in text
+def test_the_error_names_the_child_and_the_remedy(start_supervised, child, name):
+    with pytest.raises(StartError, match=rf'{__name__}.{name} has backoff=.*restart="permanent"'):
+        start_supervised(child)
 
 
 def in_static():
-    tree = supervisor.start_link([])
-    for number in range(3):
-        supervisor.start_child(tree, child_spec(Listener, id=number))
+    supervisor.start_child(supervisor.start_link([]), Listener)
 
 
 def in_dynamic():
-    tree = dynamic_supervisor.start_link()
-    for _ in range(3):
-        dynamic_supervisor.start_child(tree, Listener)
+    dynamic_supervisor.start_child(dynamic_supervisor.start_link(), Listener)
 
 
 def in_task_supervisor():
-    tree = task_supervisor.start_link()
-    for url in "abc":
-        task_supervisor.start_child(tree, listen, url, backoff=True)
+    task_supervisor.start_child(task_supervisor.start_link(), listen, backoff=True)
 
 
 def in_horde():
     supervisor.start_link([horde.child_spec(name="feeds")])
-    for url in "abc":
-        horde.dynamic_supervisor.start_child("feeds", (Listener, url))
+    horde.dynamic_supervisor.start_child("feeds", Listener)
 
 
 @pytest.mark.parametrize("start", [in_static, in_dynamic, in_task_supervisor, in_horde])
-def test_every_supervisor_warns_once_for_many_such_children(caplog, start):
-    (text,) = warnings_of(caplog, start)
-    assert re.match(rf"The child {__name__}.(listen|Listener) has backoff=", text)
+def test_every_supervisor_refuses_such_a_child(caplog, start):
+    def refused():
+        with pytest.raises(StartError, match=rf"{__name__}.(listen|Listener) has backoff="):
+            start()
+
+    warnings_of(caplog, refused)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +141,7 @@ def test_every_supervisor_warns_once_for_many_such_children(caplog, start):
         (Migration, ["migrate"]),
     ],
 )
-def test_correct_children_get_no_warning(caplog, child):
+def test_correct_children_start(caplog, child):
     assert warnings_of(caplog, lambda: supervisor.start_link([child])) == []
 
 
@@ -154,7 +149,7 @@ def test_correct_children_get_no_warning(caplog, child):
     ("child", "options"),
     [(Listener, {}), ((Task, listen), {"backoff": 2})],
 )
-def test_nor_do_elected_tasks(caplog, child, options):
+def test_so_do_elected_tasks(caplog, child, options):
     def start():
         election = Memory("feed", server=MemoryServer(process.monotonic_time))
         supervisor.start_link([child_spec(child, election=election, **options)])
@@ -162,7 +157,7 @@ def test_nor_do_elected_tasks(caplog, child, options):
     assert warnings_of(caplog, start) == []
 
 
-def test_nor_does_the_backoff_of_a_horde_or_the_class_of_a_key(caplog):
+def test_the_backoff_of_a_horde_or_of_the_class_of_a_key_is_accepted(caplog):
     def start():
         supervisor.start_link([horde.child_spec(name="feeds", backoff=True)])
         horde.dynamic_supervisor.start_child("feeds", (Task, listen))

@@ -492,13 +492,3 @@ def test_an_init_that_drops_the_state_that_it_has_read_gets_one_warning(shop, ca
 def test_what_init_changes_in_a_loaded_state_is_saved_before_a_reply(shop, batches, cls, writes):
     s = shop(cls, hosts="a", store=URL)
     assert (restarted(s), len(batches)) == (stored(s)["ann"], writes)
-
-
-def test_save_state_on_a_server_that_is_no_key_gets_one_warning(start_supervised, caplog):
-    Store.reset()
-    start_supervised(horde.child_spec(name="carts"))
-    horde.call("carts", (SavedCart, "ann"), 1)
-    assert "save_state" not in caplog.text
-    horde.dynamic_supervisor.start_child("carts", (SavedCart, "ann"))
-    start_supervised((SavedCart, "bob"))
-    assert caplog.text.count("SavedCart has save_state, but") == 1

@@ -66,31 +66,12 @@ class Proxy(GenServer):
         return Reply(Ok(self.url))
 
 
-class ReturnsOk(Named):
-    @gen_server.request
-    async def add(self, items):
-        return Ok(items)
-
-
-class Yields(Named):
-    @gen_server.request
-    def add(self, items):
-        yield from items
-
-
-WARNINGS = {
-    ReturnsOk: "Reply(reply, new_state)",
-    Yields: "a generator",
-}
-
-
-@pytest.mark.parametrize("cls", [*WARNINGS, Named, Restored, Proxy])
-def test_a_mistake_gets_one_warning_and_a_correct_class_none(cls, caplog):
+@pytest.mark.parametrize("cls", [Named, Restored, Proxy])
+def test_a_correct_class_gets_no_warning(cls, caplog):
     for key in ("ann", "bob", "ann"):
         horde.call("h", (cls, key), cls.add())
         horde.stop("h", (cls, key))
-    assert len(caplog.messages) == (cls in WARNINGS)
-    assert WARNINGS.get(cls, "") in caplog.text
+    assert caplog.messages == []
 
 
 def logged(method):

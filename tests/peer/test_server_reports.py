@@ -9,25 +9,24 @@ from otpy import CallExit, GenServer, Reply, gen_server, process, sys
 from otpy.testing import eventually
 
 
-class Swapped(GenServer, isolated=True, restart="temporary"):
+class Runner(GenServer, isolated=True, restart="temporary"):
     def handle_call(self, function, from_, state):
         return Reply(function())
 
-    def handle_info(self, state, message):
+    def handle_info(self, message, state):
         pass
 
 
-def test_the_child_repeats_no_warning_and_its_argument_is_a_copy(start_supervised, caplog):
+def test_the_start_argument_of_the_child_is_a_copy(start_supervised, caplog):
     with pytest.raises(CallExit):
-        gen_server.call(start_supervised((Swapped, [])), "no function", timeout=None)
+        gen_server.call(start_supervised((Runner, [])), "no function", timeout=None)
     assert "raised TypeError" in caplog.text
-    assert "swapped two parameters" not in caplog.text
     assert "start argument" not in caplog.text
 
 
 @pytest.mark.parametrize("is_from_outside", [False, True])
 def test_the_report_of_a_kill_counts_the_messages(start_supervised, caplog, is_from_outside):
-    pid = start_supervised(Swapped)
+    pid = start_supervised(Runner)
     os_pid = gen_server.call(pid, os.getpid, timeout=None)
     sys.suspend(pid, timeout=None)
     for number in range(3):

@@ -89,20 +89,19 @@ def test_a_proxy_calls_and_casts_request_methods(proxy):
 
 def test_mistakes_and_expected_exceptions_leave_the_server_running(proxy, caplog):
     proxy.greet("Ann")
-    expected, wrong, unknown = proxy.greet(""), proxy.greet(), proxy.wave()
+    expected, wrong = proxy.greet(""), proxy.greet()
     proxy.greet.defer("")
     proxy.greet.defer("Ann", "Bob")
     with pytest.raises(ValueError, match="no name"):
         expected.get(timeout=WAIT)
     with pytest.raises(TypeError, match=r"\.greet\(\): missing a required argument: 'name'"):
         wrong.get(timeout=WAIT)
-    with pytest.raises(CallExit, match=r"unknown_request.*\.greet\(\.\.\.\)"):
-        unknown.get(timeout=WAIT)
+    for unknown in (proxy.wave, proxy.wave.defer):
+        with pytest.raises(AttributeError, match=r"\.wave is not a request"):
+            unknown()
     assert proxy.greeted().get(timeout=WAIT) == ["Ann"]
     eventually(lambda: "greet has failed: ValueError" in caplog.text)
     assert "A deferred call is dropped" in caplog.text
-    assert caplog.text.count("which is not a request") == 1
-    assert ".wave, which is not a request" in caplog.text
 
 
 def test_any_other_exception_crashes_the_server_and_the_proxy_survives(start_supervised):
@@ -122,11 +121,10 @@ def test_pykka_s_constructor_makes_a_proxy_of_the_request_methods(start_supervis
         assert proxy.actor_ref.actor_class.__name__ == "Named"
 
 
-def test_a_server_stops_through_the_reference_of_its_proxy(node, caplog):
+def test_a_server_stops_through_the_reference_of_its_proxy(node):
     proxy = process.actor_ref(gen_server.start(Greeter, None)).proxy()
-    with pytest.raises(CallExit, match="unknown_request"):
-        proxy.stop().get(timeout=WAIT)
-    assert "Greeter.stop, which is not a request" in caplog.text
+    with pytest.raises(AttributeError, match=r"Greeter\.stop is not a request"):
+        proxy.stop()
     assert proxy.actor_ref.stop(timeout=WAIT) is True
 
 

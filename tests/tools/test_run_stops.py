@@ -79,14 +79,13 @@ children = [(Worker, "before"), (Busy, "it")]
 """
 WARNS_DURING_KILLS = """
 import threading
-from otpy import GenServer
+from otpy.runtime._current import current
+from otpy.runtime._mistakes import warn_once
 from shop import Busy, process
 
 def warn_and_exit(*args, exit=process.exit):
     if threading.current_thread() is threading.main_thread():
-        class Swapped(GenServer):
-            def handle_info(self, state, message):
-                pass
+        warn_once(current().node, "slow_saves", "the saves are slow")
     exit(*args)
 
 process.exit = warn_and_exit  # the main thread kills the tree when the time for the stop is over
@@ -122,7 +121,7 @@ def test_a_one_time_warning_is_still_logged_while_a_late_tree_is_killed(run, tmp
     program = run("warning:children", "--shutdown", "1")
     program.until("computes", " runs warning:")
     assert program.end(signal.SIGTERM) == 4
-    assert "seems to have swapped two parameters" in program.text
+    assert "the saves are slow" in program.text
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,14 @@ import threading
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from math import inf
+from types import MethodType
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from otpy import gen_server, process
 from otpy.behaviours._causes import pass_on_failed_start, taken_cause
+from otpy.behaviours._definitions import check_start
 from otpy.behaviours._ends.servers import Unsupervised
 from otpy.behaviours._internal_server import own_server, supervises
 from otpy.behaviours._loop import BehaviourLoop
@@ -25,6 +27,7 @@ from otpy.behaviours._machines.supervision import (
     StopChild,
     Wait,
 )
+from otpy.behaviours._outcomes import is_of_otpy
 from otpy.behaviours._singleton.standby import MUST_START
 from otpy.behaviours._start import await_end
 from otpy.behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
@@ -416,8 +419,6 @@ def start(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
     child's name, the start waits for that end.
     """
     me = current()
-    if child.backoff is not None and child.restart == "temporary":
-        check_backoff(me.node, child.spec)
     now = me.node.clock.now
     began = now()
     deadline = began + ORPHANS_TIMEOUT
@@ -486,6 +487,11 @@ def _start(me: Process, child: Child, extra: tuple[Any, ...]) -> tuple[bool, Any
     loop: Any = me.server
     loop.starting_child = child
     try:
+        if child.backoff is not None and child.restart == "temporary":
+            check_backoff(child.spec)
+        function = child.spec.start[0]
+        if type(function) is MethodType and is_of_otpy(function):
+            check_start(function.__self__)  # a ``Task`` or an ``Agent`` does not check itself
         result = child.spec._otpy_start(extra)
     except Ignored:
         return True, (None, None)

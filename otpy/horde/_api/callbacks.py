@@ -112,7 +112,9 @@ def load_state(self: Any, key: Any) -> tuple[Any, int] | None:
 
     - They may block or be ``async def``, even in a green server.
     - Several of them can run at once, so take their connections from a pool.
-    - They apply only to servers that you reach with ``horde.call`` or ``horde.cast``.
+    - They apply only to servers that you reach with ``horde.call`` or ``horde.cast``. Any other
+      start of a class with ``save_state`` fails, because nothing would be saved. To run the class
+      without a horde in a test, use ``monkeypatch.setattr(Cart, "save_state", None)``.
     - A node normally runs 16 of these callbacks at a time, and the others wait their turn. The
       option ``store_concurrency`` of ``horde.child_spec`` changes that number. If your class has
       its own ``start_link`` with a ``timeout``, the wait for a turn to load counts towards it.

@@ -8,7 +8,7 @@ from uuid import UUID
 
 from otpy import process
 from otpy._system.dates import datetime
-from otpy.behaviours._methods import MethodCall, request_name
+from otpy.behaviours._methods import MethodCall, request_name, unmarked
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import decode, encode_stored, encode_whole
 from otpy.distribution.codec._copying import copied
@@ -170,8 +170,9 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     if type(function) is not MethodCall:
         name = _checked_name(function, args, keywords)
         work = encode_whole((function, args, keywords), f"the task {name}")
+        id_ = _new_id(loop, lambda: work)
         # A time in the past would jump the queue, and make the task look overdue.
-        return _add(loop, name, work, then, on_error, at=max(at, now), trace=trace)
+        return _add(loop, id_, name, work, then, on_error, at=max(at, now), trace=trace)
     is_own = any(base.__name__ == function.owner for base in cls.__mro__)
     if args or then or on_error or not is_own or why_unknown(cls, function):
         raise BadArgument(
@@ -182,7 +183,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     outcome = True, encode_stored(None)
     name = request_name(function)
     request = saved_request(function)
-    timer = Task(_new_id(loop, request), name, b"", request, None, at, outcome=outcome, trace=trace)
+    id_ = _new_id(loop, lambda: saved_request(unmarked(function)))
+    timer = Task(id_, name, b"", request, None, at, outcome=outcome, trace=trace)
     return _save(loop, timer)
 
 
@@ -267,9 +269,9 @@ def tell(
     at = loop.proc.node.clock.wall()
     receiver = _digest_of_key(name, identity)
     trace = saved_trace(is_delayed=False)
-    _add(
-        loop, title, work, then, on_error, at=at, receiver=receiver, is_unhandled=True, trace=trace
-    )
+    id_ = _new_id(loop, lambda: encode_whole((name, child, unmarked(request)), title))
+    fields: dict[str, Any] = {"at": at, "receiver": receiver, "is_unhandled": True, "trace": trace}
+    _add(loop, id_, title, work, then, on_error, **fields)
 
 
 def _digest_of_key(horde: str, identity: bytes) -> bytes:
@@ -391,19 +393,22 @@ def _why_unsaved(cls: type, horde: LocalHorde | None) -> str | None:
     return None
 
 
-def _new_id(loop: DurableLoop, work: bytes) -> str:
+def _new_id(loop: DurableLoop, encode_work: Callable[[], bytes]) -> str:
     if loop.ids is None:
         return str(UUID(int=loop.proc.node.entropy.getrandbits(128), version=4))
     key = _digest_of_key(loop.horde.name, loop.table.identity)
+    work = encode_work()
     while (id_ := loop.ids.next(key, work)) in loop.life.books.tasks:
         pass  # a new task must never replace one that the key still has
     return id_
 
 
-def _add(loop: DurableLoop, name: str, work: bytes, then: Any, on_error: Any, **more: Any) -> str:
+def _add(
+    loop: DurableLoop, id_: str, name: str, work: bytes, then: Any, on_error: Any, **more: Any
+) -> str:
     cls = type_of(loop.module)
     methods = saved_method(cls, "then", then), saved_method(cls, "on_error", on_error)
-    return _save(loop, Task(_new_id(loop, work), sendable(name)[:MAX_NAME], work, *methods, **more))
+    return _save(loop, Task(id_, sendable(name)[:MAX_NAME], work, *methods, **more))
 
 
 def _save(loop: DurableLoop, task: Task) -> str:

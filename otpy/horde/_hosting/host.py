@@ -48,7 +48,7 @@ from otpy.horde._routing.router import router
 from otpy.inspection.answers import Subjects
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
-from otpy.terms.errors import ReceiveTimeout, StartError
+from otpy.terms.errors import BadArgument, ReceiveTimeout, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
@@ -145,7 +145,7 @@ class KeyHost:
             else:
                 local.pid = start_directly(self.me, self.horde, local)
                 self.without_runner[local.pid] = local
-        except (StartError, TypeError) as error:  # no thread is available, or the class is abstract
+        except (StartError, TypeError, BadArgument) as error:  # no thread, or an unfit class
             if moved is None:
                 self.not_started(local, getattr(error, "reason", str(error)))
             else:

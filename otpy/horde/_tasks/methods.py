@@ -17,6 +17,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
 Server = type[GenServer[Any]]
+PLACEHOLDER = "outcome"  # unlike None, this is not taken for the parameter's default
 
 
 def unwrapped(given: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
@@ -48,7 +49,7 @@ def saved_method(cls: Server, option: str, given: object) -> bytes | None:
         )
     free = [name for name in method.positional[len(args) :] if name not in keywords][:1]
     try:
-        request = method.build(*args, **keywords, **dict.fromkeys(free))
+        request = method.build(*args, **keywords, **dict.fromkeys(free, PLACEHOLDER))
     except TypeError as error:
         raise BadArgument(f"{option}= gets only one argument from its task: {error}") from None
     return saved_request(request, *free)

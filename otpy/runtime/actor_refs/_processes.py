@@ -12,7 +12,6 @@ import pykka
 from pykka import messages
 from pykka._envelope import Envelope
 
-from otpy.runtime._mistakes import warn_once
 from otpy.runtime.actor_refs._futures import Answer, AwaitableFuture, check_may_block, derived, fail
 from otpy.runtime.actor_refs._sending import ReplyReceiver, send_signal, send_to, watch
 from otpy.runtime.logger import logger
@@ -33,8 +32,8 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.gen_server")
 NO_REQUEST = (
-    "A Pykka proxy has called {server}.{name}, which is not a request, so nothing has run. A proxy "
-    "reaches only methods with @gen_server.request, and that goes for inherited methods too"
+    "{server}.{name} is not a request. A proxy reaches only methods with @gen_server.request, and "
+    "that goes for inherited methods too"
 )
 
 
@@ -75,7 +74,8 @@ class Inbox:
     def _request(self, message: Any, callback: str) -> Any:
         """Return the request that a proxy's call stands for, or None if ``callback`` gets the call.
 
-        Raises ``TypeError`` if the arguments do not fit the request's method.
+        Raises ``TypeError`` if the arguments do not fit the request's method, and
+        ``AttributeError`` if the server has no such request.
         """
         if type(message) is not messages.ProxyCall or len(message.attr_path) != 1:
             return None
@@ -84,10 +84,9 @@ class Inbox:
         methods = loop.proxied_methods(callback)
         if name in methods:
             return methods[name].build(*message.args, **message.kwargs)
-        if methods:  # the server will refuse the call, but Pykka's callers often drop the future
-            server = type(loop.module).__qualname__
-            warn_once(
-                self.node, "proxy_call_without_request", NO_REQUEST.format(server=server, name=name)
+        if methods:  # not through the future, which Pykka's callers often drop
+            raise AttributeError(
+                NO_REQUEST.format(server=type(loop.module).__qualname__, name=name)
             )
         return None
 

@@ -104,25 +104,12 @@ def test_each_mistake_has_both_forms():
         assert re.findall(r"```\w+\n# (\w+)", text) == ["wrong", "right"]
 
 
-def test_a_rebound_state(is_right, with_methods, start_supervised):
-    counter = with_methods(GenServer, "Rebinding")
-    pid = start_supervised((counter, 0))
-    replies = [gen_server.call(pid, counter.count()) for _ in range(3)]
-    assert replies == ([1, 2, 3] if is_right else [1, 1, 1])
-
-
 def test_a_shared_reply(is_right, with_methods, start_supervised):
     cart = with_methods(Cart, "Replying")
     pid = start_supervised(cart)
     gen_server.call(pid, cart.add("lamp"))
     gen_server.call(pid, cart.items()).clear()
     assert gen_server.call(pid, cart.items()) == (["lamp"] if is_right else [])
-
-
-def test_a_request_that_is_not_sent(is_right, run, start_supervised):
-    pid = start_supervised(Cart)
-    run("Building a request", Cart=Cart, pid=pid)
-    assert gen_server.call(pid, Cart.read()).items == (["lamp"] if is_right else [])
 
 
 def test_a_cast_to_a_server_that_is_down(is_right, run):

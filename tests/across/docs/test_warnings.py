@@ -11,22 +11,19 @@ from tests.helpers.programs import PYTHON, own_home
 
 PAGE = (DOCS / "reference/warnings.md").read_text(encoding="utf-8")
 (FILTER,) = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-# Both of this program's warnings come from the logger otpy.supervisor.
+# Both of this program's warnings come from the logger otpy.gen_server.
 PROGRAM = """
 import os
 import signal
 
-from otpy import GenServer, Task, asgi, supervisor
-
-def define_a_class():
-    class Misspelt(GenServer):
-        @classmethod
-        def startlink(cls, arg):
-            pass
+from otpy import GenServer, asgi, supervisor
+from otpy.runtime._current import current
+from otpy.runtime._mistakes import warn_once
 
 class Last(GenServer):
     def init(self, arg):
-        define_a_class()
+        warn_once(current().node, "stray_asyncio_task", "a task is still running")
+        warn_once(current().node, "slow_saves", "the saves are slow")
         if __name__ != "__main__":
             os.kill(os.getpid(), signal.SIGTERM)
         return super().init(arg)
@@ -34,7 +31,7 @@ class Last(GenServer):
 async def inner(scope, receive, send):
     pass
 
-children = [supervisor.child_spec((Task, int), restart="temporary", backoff=True), Last]
+children = [Last]
 app = asgi.Lifespan(inner, children)
 
 if __name__ == "__main__":
@@ -58,12 +55,12 @@ def test_the_filter_drops_one_kind_and_keeps_the_others(how, tmp_path):
     if how == "uvicorn":
         pytest.importorskip("uvicorn")
     log = log_of(COMMANDS[how], FILTER + PROGRAM, tmp_path)
-    assert "is the name misspelt?" in log
-    assert "has backoff=" not in log
+    assert "the saves are slow" in log
+    assert "a task is still running" not in log
 
 
 def test_without_the_filter_the_json_log_has_the_name_of_each_warning(tmp_path):
     log = log_of(f"{COMMANDS['run']} --log-format json", PROGRAM, tmp_path)
     records = [json.loads(line) for line in log.splitlines() if line.startswith("{")]
     kinds = [one["kind"] for one in records if one.get("label") == "warning"]
-    assert kinds == ["unused_backoff", "misspelt_start_link"]
+    assert kinds == ["stray_asyncio_task", "slow_saves"]

@@ -18,7 +18,7 @@ terms, failures, saved = [], [], []
 
 
 class Chief(Leader, election=election.in_database("chief", URL, ttl=30)):
-    def elected(self, lease, state):
+    def elected(self, state, lease):
         terms.append(lease)
 
 
