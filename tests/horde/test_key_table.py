@@ -237,7 +237,8 @@ def test_a_single_write_is_one_statement_in_one_message(db, table, monkeypatch):
     messages = []
 
     def noting(connection, message, *rest):
-        messages.append([one.split()[0] for one in message.split(";")])
+        statements = (one for one in message.split(";") if "synchronous_commit" not in one)
+        messages.append([one.split()[0] for one in statements])
         return ask(connection, message, *rest)
 
     with table._request() as sql:
