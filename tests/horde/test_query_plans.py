@@ -181,6 +181,8 @@ def unused_sql(kind, recorder):
             continue
         if path.name == "sqlite.py" and kind != "sqlite":
             continue
+        if path.parent.name == "django":  # it only asks which server an alias leads to
+            continue
         lines = {line for file, line in recorder.lines if file == str(path)}
         for node in nodes_for(kind, ast.parse(source)):
             if isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] in SENDERS:
