@@ -263,8 +263,8 @@ class Node:
 
         The node first drains, as ``Node.drain`` describes. Then it runs the hooks of
         ``Node.before_stop``, which also stop your supervisors and applications, and passes them
-        ``reason``. The hooks have ``timeout`` seconds in all. Finally, the node kills every
-        remaining process.
+        ``reason``. A server without a supervisor then handles its casts and runs ``terminate``. All
+        this has ``timeout`` seconds. Finally, the node kills every remaining process.
 
         The node is still connected while these hooks run, so when a process with a cluster-wide
         name ends, its standby on another node takes over at once. After the kill, the node waits up

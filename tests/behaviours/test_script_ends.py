@@ -167,6 +167,37 @@ for number in range(20):
     assert sorted(run(source)) == sorted(["door 1", "agent", *worker])
 
 
+LEADER = """
+from otpy import node
+node.start("script@127.0.0.1", cookie="c" * 32, discovery=[])
+leads = threading.Event()
+{}
+supervisor.start_link([Job])
+leads.wait()
+"""
+
+
+def test_a_leader_surrenders(run):
+    job = """
+class Job(Leader, election=Global("job"), every=60):
+    def handle_tick(self, state):
+        leads.set()
+    def surrendered(self, state):
+        say("surrendered")
+"""
+    assert run(LEADER.format(job)) == ["surrendered"]
+
+
+def test_a_leader_without_cleanup_does_not_delay_the_end(run):
+    job = """
+class Job(Leader, election=Global("job")):
+    def elected(self, state, lease):
+        leads.set()
+        threading.Event().wait()
+"""
+    assert run(LEADER.format(job)) == []
+
+
 def test_terminate_runs_in_the_order_of_the_tree_and_nothing_restarts(run):
     source = """
 class Owner(Closing):
