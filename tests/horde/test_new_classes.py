@@ -266,6 +266,8 @@ def test_a_class_that_takes_a_former_name_of_another_keeps_its_rows_apart(progra
         ("class Cart(Base): pass", True),
         ("if True:\n    Cart = make_server()", True),
         ("class Cart(", True),
+        ("class Shop:\n    class Cart(Base): pass", False),
+        ("def view():\n    Cart = apps.get_model()", False),
         ("from elsewhere import Cart", False),
         ("Cart = elsewhere.Cart", False),
         ("# class Cart(Base)", False),

@@ -59,21 +59,25 @@ def _file_may_define(file: Path, qualname: str) -> bool:
         tree = ast.parse(source)
     except (OSError, SyntaxError, ValueError):
         return True
-    name = qualname.rpartition(".")[2]
-    return any(_defines(node, name) for node in ast.walk(tree))
+    return qualname in _defined_names(tree)
 
 
-def _defines(node: ast.AST, name: str) -> bool:
-    """Return whether a statement may create a subclass with this name.
+def _defined_names(parent: ast.AST, prefix: str = "") -> Iterator[str]:
+    """Yield the qualified names under which the statements in ``parent`` may create a subclass.
 
     An import or an alias does not count, because it is what a moved class leaves behind.
     """
-    match node:
-        case ast.ClassDef():
-            return node.name == name and bool(node.bases)
-        case ast.Assign(targets=[ast.Name() as target], value=ast.Call()):
-            return target.id == name
-        case ast.AnnAssign(target=ast.Name() as target, value=ast.Call()):
-            return target.id == name
-        case _:
-            return False
+    for node in ast.iter_child_nodes(parent):
+        match node:
+            case ast.ClassDef():
+                if node.bases:
+                    yield prefix + node.name
+                yield from _defined_names(node, f"{prefix}{node.name}.")
+            case ast.Assign(targets=[ast.Name() as target], value=ast.Call()):
+                yield prefix + target.id
+            case ast.AnnAssign(target=ast.Name() as target, value=ast.Call()):
+                yield prefix + target.id
+            case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.expr():
+                pass  # a class inside a function has no name that could be stored
+            case _:
+                yield from _defined_names(node, prefix)
