@@ -8,7 +8,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import cache, partial
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
 import anyio
@@ -333,6 +333,17 @@ def test_a_constant_that_enters_a_later_state_is_copied(carts, send, how):
         send("carts", (Resetting, key), Resetting.reset(how))
     assert_apart(Resetting)
     assert ({"goods": []}, Frozen([])) == (EMPTY, Cart.DEFAULTS)
+
+
+def test_so_is_a_constant_that_an_imported_function_returns(carts, monkeypatch):
+    models = ModuleType("cart_models")
+    exec("NOTHING = {'goods': []}\ndef nothing(): return NOTHING", vars(models))
+    monkeypatch.setitem(sys.modules, "cart_models", models)
+    monkeypatch.setitem(globals(), "nothing", models.nothing)
+    monkeypatch.setitem(RESETS, "imported", lambda cart: Reply(None, models.nothing()))
+    for key in ("ann", "bob"):
+        horde.call("carts", (Resetting, key), Resetting.reset("imported"), PATIENT)
+    assert_apart(Resetting)
 
 
 def test_only_the_constant_is_replaced(carts):

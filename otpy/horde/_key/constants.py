@@ -40,9 +40,8 @@ def program_variables(cls: type) -> list[Any]:
     """
     found = _variables(owners_of(cls))
     names = {one.__name__ for one in found if type_of(one) is ModuleType}
-    names |= {
-        str(one.__module__) for one in found if issubclass(type_of(one), (type, FunctionType))
-    }
+    imported = [one for one in found if issubclass(type_of(one), (type, FunctionType))]
+    names |= {str(one.__module__) for one in imported}
     found += _variables([sys.modules.get(name) for name in names if is_of_program(name, cls)])
     classes = {id(one): one for one in found if issubclass(type_of(one), type)}.values()
     return found + _variables([one for one in classes if is_of_program(str(one.__module__), cls)])
@@ -66,10 +65,8 @@ class Constants:
         self.kept = variables  # so that their ids are not used again
         for one in variables[:]:
             if callable(one) and (function := function_of(one)):
-                variables += (
-                    *(function.__defaults__ or ()),
-                    *(function.__kwdefaults__ or {}).values(),
-                )
+                variables += function.__defaults__ or ()
+                variables += (function.__kwdefaults__ or {}).values()
         found = containers_in(variables)
         # An instance that is compared by identity may be a sentinel. It is copied only if it is the
         # whole state.

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import compress
 from types import FunctionType, MemberDescriptorType, MethodDescriptorType, ModuleType
 from typing import Any, Literal
@@ -33,15 +33,16 @@ RESOURCE = object()  # the content of a value that is, or holds, a resource
 
 
 @lru_cache(CACHED_CLASSES)
-def kind_of(cls: type) -> Kind:
+def kind_of(cls: Any) -> Kind:
     """Return what the instances of a class are. A ``"value"`` has no parts that are examined."""
-    if issubclass(cls, (*PLAIN, Enum)):
+    is_a = partial(issubclass, cls)
+    if is_a((*PLAIN, Enum)):
         return "value"
-    if cls is object or issubclass(cls, (type, ModuleType)) or package_of(cls) == "otpy":
+    if is_a((type, ModuleType)) or package_of(cls) == "otpy":
         return "resource"
-    if issubclass(cls, dict):
+    if is_a(dict):
         return "mapping"
-    if issubclass(cls, COLLECTIONS):
+    if is_a(COLLECTIONS):
         return "collection"
     layout = None
     with suppress(Exception):  # the codec refuses such a class when it meets an instance

@@ -299,7 +299,7 @@ class DurableLoop(KeyLoop):
                 raise unread_part()
             if has_moved_unsaved or life.alarm != life.gate.saved_alarm or life.books.edits:
                 self.saving.record(kept)
-            elif loaded is None and has_fresh_value(type(self.module), kept):
+            elif loaded is None and has_fresh_value(type_of(self.module), kept):
                 self.store.encoded(kept)  # without a saved digest, the first message saves it
             else:
                 life.gate.saved_digest = self._digest_of_row(loaded, kept)
@@ -562,7 +562,8 @@ class DurableLoop(KeyLoop):
         """Set ``is_reading`` if a request's method is read-only, and was not seen to write."""
         method = self.module._otpy_methods.get(request.name)
         if method is not None:
-            self._report_unsaved_data()  # one message may run several methods
+            if self.guard.callback is not None:  # one message may run several methods
+                self._report_unsaved_data()
             self.guard.begin(request.name, self.state)
         self.is_reading = method is not None and method.is_read_only
         if self.is_reading and not self.checks_read_only:

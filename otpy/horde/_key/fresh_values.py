@@ -123,7 +123,7 @@ def _is_source(reference: Reference) -> bool:
     # A test may have replaced the function in its module, so a known module takes precedence.
     is_known = type_of(owner) is ModuleType and owner.__name__ in SOURCES
     if not is_known and type_of(value) in (FunctionType, BuiltinFunctionType, MethodType):
-        owner = getattr(value, "__self__", None)
+        owner = getattr(value, "__self__", owner)
         name = value.__name__
     if issubclass(type_of(owner), type):
         return name in DATE_SOURCES and any(one.__name__ == "date" for one in owner.__mro__)

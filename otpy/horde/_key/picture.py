@@ -100,9 +100,11 @@ class Picture:
             self.views.append(_Slots(value))
         return entries.values()
 
-    def fits(self, limit: int) -> bool:
-        """Return whether a picture with another limit would cover the same items."""
-        return limit == self.limit or (not self.large and self.size <= min(limit, self.limit))
+    def adopt(self, limit: int) -> bool:
+        """Take on another limit if that would cover the same items; return whether it does."""
+        if not self.large and self.size <= min(limit, self.limit):
+            self.limit = limit
+        return self.limit == limit
 
     def is_current(self) -> bool:
         """Return whether each covered place still holds the same object."""
@@ -143,11 +145,11 @@ class Picture:
             delattr(self.owner, name)
         elif id(container) in self.containers:
             _refill(container, self.containers[id(container)][2])
-        elif isinstance(container, (list, deque, dict)):
-            added: Any = container
-            length = next(length for _, value, length in self.large if value is added)
-            while len(added) > length:
-                _ = added.popitem() if isinstance(container, dict) else added.pop()
+        elif issubclass(type_of(container), (list, deque, dict)):
+            length = next(length for _, value, length in self.large if value is container)
+            remove = getattr(container, "popitem", container.pop)
+            while len(container) > length:
+                remove()
 
 
 def _begins_with_resource(container: Any) -> bool:

@@ -20,7 +20,6 @@ from typing import Any, NamedTuple
 from otpy._system.thread_locks import RLock
 from otpy.behaviours._read_only import DATA_CLASS_MARKS, is_of_program
 from otpy.distribution.codec import PLAIN
-from otpy.distribution.codec.layouts import LAYOUTS
 from otpy.horde._key.code_facts import names_in
 from otpy.horde._key.constants import own_classes, program_variables
 from otpy.horde._key.contents import (
@@ -44,6 +43,8 @@ QUICK_ITEMS = 64  # how many items of an object's attributes are compared for ev
 THOROUGH_ITEMS = 50_000
 EXEMPT_CALLBACKS = ("__init__", "init", "handle_continue", "terminate")
 STORE_CALLBACKS = ("load_state", "save_state", "hand_off")
+# The containers that libraries keep on a user's class. Watching them would only cost time.
+LIBRARY_NAMES = ("_field_defaults", "model_config", "model_fields", "model_computed_fields")
 ON_SELF = (
     "Keep the data in the state. If it may be lost, as a cache may, name the attribute in the "
     "class: transient = [{0!r}]"
@@ -98,7 +99,8 @@ class ClassWatch:
     def begin(self, guard: "DataGuard", limit: int) -> None:
         """Note that a callback begins. What has changed while none was running is accepted."""
         picture = self.picture
-        if not self.running and not (picture.is_current() and picture.fits(limit)):
+        fits = picture.limit == limit or picture.adopt(limit)
+        if not self.running and not (fits and picture.is_current()):
             with self._locked():
                 if not self.running:
                     self.picture = self._new_picture(limit)
@@ -163,27 +165,24 @@ class ServerClass:
         self.cls = cls
         self.classes = own_classes(cls)
         self.node_watches = node_watches
+        self.lock = RLock()
         self.transient = _transient_names(cls)
         self.compared = Counter[str]()  # by callback, the items that thorough checks have compared
         self.watches = tuple(node_watches[one] for one in self.classes)
-        self.layouts = 0  # how many of ``LAYOUTS`` have been examined; the codec only appends
-        self.state_classes = set[type]()  # the classes of whole states that have been examined
+        self.examined = set[type]()  # the classes that are or may be in a state
         # A class may enter a state in the very call that changes it, so watch it beforehand.
         named = [one for one in program_variables(cls) if issubclass(type_of(one), type)]
-        self._watch([*filter(_is_data_class, named)])
+        self.watch({*filter(_is_data_class, named)})
 
-    def watch_new_classes(self, state_class: type) -> None:
-        """Watch a state's class, and the data classes that the codec has met since the last call."""
-        classes = [*LAYOUTS.copy()]
-        new = [*filter(_is_data_class, classes[self.layouts :])]
-        self._watch(new if issubclass(state_class, Enum) else [*new, state_class])
-        self.layouts = len(classes)
-        self.state_classes.add(state_class)
-
-    def _watch(self, classes: list[type]) -> None:
-        bases = {base for cls in classes for base in cls.__mro__ if package_of(base) != "otpy"}
-        new = [self.node_watches[base] for base in bases if _has_shared_container(base)]
-        self.watches = tuple(dict.fromkeys([*self.watches, *new]))
+    def watch(self, classes: set[type]) -> None:
+        """Watch those classes, and their bases, that have a shared container."""
+        if self.examined.issuperset(classes):
+            return
+        with self.lock:
+            bases = {base for cls in classes if Enum not in cls.__mro__ for base in cls.__mro__}
+            new = [self.node_watches[base] for base in bases if _has_shared_container(base)]
+            self.watches = tuple(dict.fromkeys([*self.watches, *new]))
+            self.examined |= classes
 
     @cached_property
     def exempt_names(self) -> frozenset[str]:
@@ -210,7 +209,7 @@ class ServerClass:
         """Return whether a class is that of the server, or of a part of its state."""
         if cls in self.classes:
             return True
-        return any(cls in one.__mro__ for one in {*map(type_of, _parts_of(state).values())})
+        return any(cls in one.__mro__ for one in _classes_in(state))
 
 
 class ServerClasses(dict[type, ServerClass]):
@@ -230,6 +229,7 @@ class DataGuard:
         "server",
         "server_class",
         "state",
+        "state_class",
         "watches",
     )
 
@@ -248,6 +248,7 @@ class DataGuard:
         self.reported: frozenset[str] = frozenset()  # the places that the log has named
         self.callback: str | None = None  # the checked callback that is running
         self.state: object = None  # the state with which that callback began
+        self.state_class: type | None = None
         self.watches: tuple[ClassWatch, ...] = ()  # the watches that know of that callback
 
     def _new_picture(self, limit: int) -> Picture:
@@ -259,9 +260,9 @@ class DataGuard:
     def begin(self, callback: str, state: object) -> None:
         """Note that a checked callback begins. ``end`` must follow."""
         server_class = self.server_class
-        state_class = type_of(state)
-        if server_class.layouts != len(LAYOUTS) or state_class not in server_class.state_classes:
-            server_class.watch_new_classes(state_class)
+        if type_of(state) is not self.state_class:
+            self.state_class = type_of(state)
+            server_class.watch(_classes_in(state))
         is_thorough = server_class.compared[callback] < THOROUGH_ITEMS
         limit = THOROUGH_ITEMS if is_thorough else QUICK_ITEMS
         picture = self.picture
@@ -273,7 +274,7 @@ class DataGuard:
             # as well change them during a callback.
             self.exempt |= {change.name for change in picture.changes(state)}
             picture = None
-        if picture is None or not picture.fits(limit):
+        if picture is None or not (picture.limit == limit or picture.adopt(limit)):
             picture = self.picture = self._new_picture(limit)
         self.callback = callback
         self.state = state
@@ -359,8 +360,12 @@ def _parts_of(*states: object) -> dict[int, Any]:
     return containers_in([*objects, *attributes]) | {id(state): state for state in objects}
 
 
+def _classes_in(state: object) -> set[type]:
+    return {*map(type_of, _parts_of(state).values())}
+
+
 def _is_exempt(name: str) -> bool:
-    return name.isupper() or name.startswith(("__", "_otpy_", "_field_defaults"))
+    return name.isupper() or name.startswith(("__", "_otpy_")) or name in LIBRARY_NAMES
 
 
 def _transient_names(cls: type) -> frozenset[str]:
@@ -393,9 +398,10 @@ def _has_shared_container(cls: type) -> bool:
         for name, value in vars(cls).copy().items()
         if not _is_exempt(name) and _is_mutable_data(type_of(value))
     ]
-    return bool(names) and not _shared_on_purpose(cls).issuperset(names)
+    is_suspect = bool(names) and package_of(cls) != "otpy"
+    return is_suspect and not _shared_on_purpose(cls).issuperset(names)
 
 
 def _is_mutable_data(cls: type) -> bool:
     is_container = kind_of(cls) not in ("value", "resource") and not has_public_methods(cls)
-    return is_container and not (issubclass(cls, (tuple, frozenset)) or hasattr(cls, "__get__"))
+    return is_container and not (hasattr(cls, "__get__") or issubclass(cls, (tuple, frozenset)))

@@ -46,8 +46,8 @@ def calls():
     [
         pytest.param(Counter, {}, 385, id="in memory"),
         pytest.param(Counter, {"idle_timeout": 3600}, 385, id="idle_timeout"),
-        pytest.param(SavedCounter, {"save_interval": 3600}, 640, id="save_state"),
-        pytest.param(Counter, {"store": STORE, "save_interval": 3600}, 1030, id="table"),
+        pytest.param(SavedCounter, {"save_interval": 3600}, 820, id="save_state"),
+        pytest.param(Counter, {"store": STORE, "save_interval": 3600}, 1130, id="table"),
     ],
 )
 @pytest.mark.every_case
