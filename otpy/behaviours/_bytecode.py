@@ -68,6 +68,7 @@ class Path(NamedTuple):
 
 Value = frozenset[str | Constant | Path]
 ANYTHING: Value = frozenset([UNKNOWN])
+NULL: Value = frozenset()  # fills one of the two places that a call has for its function
 
 
 class Flow:
@@ -164,11 +165,11 @@ class Flow:
             loaded = _names(one)[len(stored) :]
             stack += [variables.get(each, frozenset([Path(each)])) for each in loaded]
         elif name == "LOAD_GLOBAL":
-            stack += [frozenset([Path(one.argval)])] * (depth - len(stack))
+            stack += [NULL] * (arg & 1) + [frozenset([Path(one.argval)])]
         elif name in ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT"):
             stack.append(frozenset([Constant(one.argval)]))
         elif name == "PUSH_NULL":
-            stack.append(frozenset())
+            stack.append(NULL)
         elif name == "COPY":
             stack.append(stack[-arg])
         elif name == "SWAP":
@@ -278,7 +279,7 @@ def names_of(function: FunctionType) -> dict[str, Any]:
     return found
 
 
-def definition(classes: Iterable[type], name: object) -> Any:
+def definition(classes: Iterable[type], name: Any) -> Any:
     """Return the first definition of an attribute in some classes, or ``UNSET``."""
     return next((vars(one)[name] for one in classes if name in vars(one)), UNSET)
 
@@ -287,13 +288,17 @@ def looked_up(names: Mapping[str, Any], variable: str, steps: Iterable[object]) 
     """Return the value of a name such as ``a.b.c``, or ``UNSET``. This runs no user code."""
     value = names.get(variable, UNSET)
     for step in steps:
-        if issubclass(type_of(value), ModuleType):
-            value = vars(value).get(step, UNSET)
-        elif issubclass(type_of(value), type):
-            value = definition(value.__mro__, step)
-        elif type(definition(type_of(value).__mro__, "__dict__")) is GetSetDescriptorType:
-            own = object.__getattribute__(value, "__dict__")
-            value = own.get(step, definition(type_of(value).__mro__, step))
-        else:
-            return UNSET
+        value = _attribute(value, step)
     return value
+
+
+def _attribute(value: Any, name: Any) -> Any:
+    kind = type_of(value)
+    if issubclass(kind, ModuleType):
+        return value.__dict__.get(name, UNSET)
+    if issubclass(kind, type):
+        return definition(value.__mro__, name)
+    if type(definition(kind.__mro__, "__dict__")) is not GetSetDescriptorType:
+        return UNSET
+    own: dict[str, Any] = object.__getattribute__(value, "__dict__")
+    return own.get(name, definition(kind.__mro__, name))

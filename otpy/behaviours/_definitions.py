@@ -134,8 +134,8 @@ def _check_results(cls: Any, name: str, function: FunctionType) -> None:
     if not (IS_KNOWN_PYTHON and cls._otpy_results and "Ok" in code.co_names):
         return
     outcomes = Outcomes(function, "state")
-    for origin in outcomes.origins:
-        is_call = isinstance(origin, Path) and origin.steps and isinstance(origin.steps[-1], Called)
+    for origin in (one for one in outcomes.origins if isinstance(one, Path)):
+        is_call = origin.steps and isinstance(origin.steps[-1], Called)
         if is_call and outcomes.callee(origin)[0] is Ok:
             why = f"returns Ok(...), which is only for init. Return {_example(cls, name)}"
             raise BadArgument(f"{title} {OK if is_request else why.format('new_state')}")

@@ -437,8 +437,6 @@ async def _awaited(
 
 
 def _bad_reply(method: RequestMethod[Any, ..., Any], reply: object) -> TypeError:
-    if type(reply) is GeneratorType:
-        reply.close()
     return TypeError(f"{method.function.__qualname__} {OK if type(reply) is Ok else GENERATOR}")
 
 
