@@ -54,6 +54,11 @@ class Database:
             login = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": name}
             self.connect = partial(pymysql.connect, **login, autocommit=True, ssl_disabled=True)
 
+    @property
+    def store(self):
+        """The value for a horde's ``store=``."""
+        return f"sqlite:///{self.url}" if self.kind == "sqlite" else self.url
+
     def closed_later(self, resource):
         return self.stack.enter_context(closing(resource))
 

@@ -43,10 +43,6 @@ def add(key, *items, cls=Cart):
     return horde.call("shop", (cls, key), Cart.add(*items), 60)
 
 
-def store_of(db):
-    return f"sqlite:///{db.url}" if db.kind == "sqlite" else db.url
-
-
 @pytest.fixture
 def start(start_supervised, tmp_path):
     def start(**options):
@@ -58,7 +54,7 @@ def start(start_supervised, tmp_path):
 
 @only("sqlite", "postgres", "mariadb")
 def test_a_twin_is_refused_after_a_restart_and_nothing_is_written(db):
-    spec = horde.child_spec(name="shop", store=store_of(db))
+    spec = horde.child_spec(name="shop", store=db.store)
     tree = supervisor.start_link([spec])
     for saved, _ in TWINS:
         add(saved, "tea")

@@ -13,24 +13,9 @@ from otpy.horde._storage.class_sources import module_may_define
 from tests.helpers.paths import FORMATS
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
+from tests.horde.scripts import HEAD, server
 
-HEAD = "from otpy import GenServer, Ok, formerly, gen_server\n"
-SERVER = """
-{line}
-class {name}(GenServer):
-    def init(self, key):
-        return Ok([])
-
-    @gen_server.request
-    def add(self, items, item=None):
-        items.extend([item] if item else [])
-        return items
-"""
 everywhere = only("sqlite", "postgres", "mariadb")
-
-
-def server(name, line=""):
-    return SERVER.format(name=name, line=line)
 
 
 class Program:
@@ -50,8 +35,7 @@ class Program:
             (self.folder / f"{name}.py").write_text(HEAD + source)
         importlib.invalidate_caches()
         self.horde = horde_name
-        store = f"sqlite:///{self.db.url}" if self.db.kind == "sqlite" else self.db.url
-        tree = supervisor.start_link([horde.child_spec(name=horde_name, store=store)])
+        tree = supervisor.start_link([horde.child_spec(name=horde_name, store=self.db.store)])
         try:
             yield
         finally:

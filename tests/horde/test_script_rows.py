@@ -86,7 +86,7 @@ class Project:
     def __init__(self, folder, db):
         self.folder = folder
         self.sql = db.sql
-        self.write("store", f"sqlite:///{db.url}" if db.kind == "sqlite" else db.url)
+        self.write("store", db.store)
         self.write("cart.py")
 
     def write(self, name, text=CART):

@@ -48,7 +48,7 @@ from otpy.terms.texts import shown
 MAX_SUGGESTED = 5  # the most missing classes that an error names
 
 
-class Admission:
+class RowAdmission:
     """Decides which servers of one horde may start without a row. Any process may use it."""
 
     def __init__(self, names: RowNames) -> None:
@@ -193,8 +193,11 @@ class Admission:
 
     def queries(self) -> dict[str, Callable[..., Any]]:
         """Return the queries that other processes may ask for, each with the table as argument."""
-        found = browsing.queries(self.names) | {"keys": self.names.keys, "remove": self.remove}
-        return found | {name: self._checked(found[name]) for name in ("keys", "prefixes")}
+        queries = browsing.queries(self.names)
+        queries["prefixes"] = self._checked(queries["prefixes"])
+        queries["keys"] = self._checked(self.names.keys)
+        queries["remove"] = self.remove
+        return queries
 
     def _checked(self, listing: Callable[..., Any]) -> Callable[..., Any]:
         def query(table: Table, cls: type, *arguments: Any) -> Any:

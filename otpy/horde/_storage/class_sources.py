@@ -6,12 +6,11 @@ The name of the class comes from a stored row, and a row must never make a progr
 import ast
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
 from pathlib import Path
 
-from otpy.horde._storage.scripts import _names_of, marks_of
+from otpy.horde._storage.scripts import scripts_with
 
 
 def module_may_define(module: str, qualname: str) -> bool:
@@ -24,17 +23,7 @@ def module_may_define(module: str, qualname: str) -> bool:
 
 def script_may_define(marks: frozenset[str], qualname: str) -> bool:
     """Return whether the script with these marks is beside this program, and has the class."""
-    return any(
-        marks & marks_of(*_names_of(str(file))) and _file_may_define(file, qualname)
-        for file in _scripts()
-    )
-
-
-def _scripts() -> Iterator[Path]:
-    program = getattr(sys.modules.get("__main__"), "__file__", None)
-    with suppress(OSError):
-        for folder in {Path.cwd(), Path(program).parent if program else Path.cwd()}:
-            yield from folder.glob("*.py")
+    return any(_file_may_define(Path(file), qualname) for file in scripts_with(marks))
 
 
 def _spec_of(module: str) -> ModuleSpec | None:

@@ -10,6 +10,7 @@ otpy 0.4 has saved have no marks.
 import os
 import sys
 from contextlib import suppress
+from glob import glob
 from pathlib import Path
 from zlib import crc32
 
@@ -53,6 +54,14 @@ def marks_of(*names: str) -> frozenset[str]:
     """Return the marks that identify a file: a short digest of each of its module names."""
     plain = (name.removesuffix(".__main__").encode(errors="replace") for name in names)
     return frozenset(f"{crc32(name):08x}" for name in plain)
+
+
+def scripts_with(marks: frozenset[str]) -> list[str]:
+    """Return the files with these marks that are beside this program or in its working folder."""
+    program = getattr(sys.modules.get("__main__"), "__file__", None) or ""
+    folders = {"", os.path.dirname(program)}
+    files = [os.path.join(x, name) for x in folders for name in glob("*.py", root_dir=x or None)]
+    return [file for file in files if marks & marks_of(*_names_of(file))]
 
 
 def tag_suffix(owner: frozenset[str], writer: frozenset[str]) -> str:

@@ -4,7 +4,7 @@ from math import inf
 
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._routing.key_values import KeyedChild, has_callbacks
-from otpy.horde._storage.admission import Admission
+from otpy.horde._storage.admission import RowAdmission
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_checks import RowChecks
@@ -36,7 +36,7 @@ class Storage:
         self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
         self.turns = Turns(concurrency, self.now)
         self.names = RowNames("" if table is None else table.horde)
-        self.admission = Admission(self.names)
+        self.admission = RowAdmission(self.names)
         self.saved_at = -inf  # when any server of the horde last saved successfully
         # The time of the last successful ``save_state`` callback. ``saved_at`` cannot serve for
         # this, because the callbacks may use a different database than the horde's table.

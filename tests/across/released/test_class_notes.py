@@ -6,8 +6,7 @@ from tests.helpers import programs
 from tests.helpers.releases import LATEST, home_of
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
-from tests.horde.test_key_twins import store_of
-from tests.horde.test_new_classes import HEAD, server
+from tests.horde.scripts import HEAD, server
 
 PROGRAM = """
 from otpy import horde, supervisor
@@ -26,7 +25,7 @@ def test_the_latest_release_ignores_notes_and_follows_the_advice(db, tmp_path, t
         module = name.lower()
         file = tmp_path / f"{module}.py"
         file.write_text(HEAD + server(name, line))
-        source = PROGRAM.format(module=module, name=name, store=store_of(db), item=item)
+        source = PROGRAM.format(module=module, name=name, store=db.store, item=item)
         env = {**os.environ, "PYTHONPATH": str(home_of(version, tmp_path_factory))}
         done = programs.run([programs.PYTHON, "-B", "-c", source], cwd=tmp_path, env=env)
         file.unlink()

@@ -91,7 +91,8 @@ def test_the_errors_of_calls(start, log):
     shows("no-horde", log())
     shows("noproc", error_of(sim, gen_server.call, "stock", Stock.buy("lamp")))
     shows("start-error", error_of(sim, call, "nobody", Cart.add("lamp")))
-    assert [sim.run(call, key, Cart.add("lamp")) for key in ("ann", 7, "7")] == [1, 1, 1]
+    assert [sim.run(call, key, Cart.add("lamp")) for key in ("ann", 7)] == [1, 1]
+    assert "the key 7 has one" in error_of(sim, call, "7", Cart.add("lamp"))
 
 
 def test_calls_wait_for_five_seconds_after_a_kill(start, log):
