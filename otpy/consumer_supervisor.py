@@ -23,13 +23,14 @@ For example, this supervisor runs two downloads at a time::
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, Unpack
+from typing import Any, Literal, NamedTuple, Unpack
 
 from msgspec.structs import replace
 
 from otpy import dynamic_supervisor, gen_server, process
 from otpy.behaviours._callback_module import ClassOptions, SupervisorClass, name_of
 from otpy.behaviours._internal_server import as_request
+from otpy.behaviours._loop import OwnItem
 from otpy.behaviours._machines.supervision import Dynamic
 from otpy.behaviours._requests import waits_as
 from otpy.behaviours._supervision.children import (
@@ -46,9 +47,10 @@ from otpy.dynamic_supervisor import Driver
 from otpy.dynamic_supervisor import init as check_flags
 from otpy.gen_stage import GenStage, ask
 from otpy.gen_stage._loop import StageLoop
-from otpy.gen_stage._messages import Options, Subscription
+from otpy.gen_stage._messages import Options, Progress, Subscription
 from otpy.gen_stage._options import subscriptions
 from otpy.gen_stage._results import Consumer, Manual
+from otpy.gen_stage._subscriptions import Upstream
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag
@@ -57,6 +59,7 @@ from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import is_shutdown
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_tuple
 
@@ -105,7 +108,10 @@ def init(
         )
     found = subscriptions(subscribe_to)
     if any(options.max_deliveries is not None for _, options in found):
-        raise BadArgument("max_deliveries: a ConsumerSupervisor does not confirm events")
+        raise BadArgument(
+            "max_deliveries: a ConsumerSupervisor repeats no events; to retry an event, give its "
+            "child restart='transient'"
+        )
     return Flags(spec, found, max_restarts, max_seconds)
 
 
@@ -114,6 +120,10 @@ class ConsumerSupervisor(SupervisorClass, kernel=True):
 
     With the class option ``drain=False`` a supervisor that stops shuts its children down at once,
     instead of waiting for them to finish their events.
+
+    If a child fails to start, or crashes and is not restarted, its event goes to the producer's
+    ``handle_failed``. If the supervisor dies, so do the events of all running children, while those
+    for which it had started no child go to the next consumer.
     """
 
     _otpy_drains = True
@@ -142,6 +152,13 @@ class ConsumerSupervisor(SupervisorClass, kernel=True):
         return of_class(cls, arg, type="supervisor")
 
 
+class _Job(NamedTuple):
+    """The event that a child handles: its subscription, and its position in that."""
+
+    ref: Ref
+    position: int
+
+
 class _ConsumerLoop(StageLoop):
     """The loop of a stage that does not end before its children."""
 
@@ -151,11 +168,28 @@ class _ConsumerLoop(StageLoop):
         return super().is_empty() and not self.module.jobs
 
     def events_left(self) -> int:
-        return super().events_left() + len(self.module.jobs)
+        kept = {ref for ref, upstream in self.upstreams.items() if upstream.is_kept}
+        return super().events_left() + sum(job.ref not in kept for job in self.module.jobs.values())
+
+    def _with_children(self, progress: Progress, upstream: Upstream) -> Progress:
+        ref = progress.ref
+        jobs = list(self.module.jobs.values())  # a copy, because a kill comes from another thread
+        # The later events are in the list in hand, which fails as a whole.
+        finished = upstream.intake.finished if progress.last is None else progress.last[0]
+        running = [job.position for job in jobs if job.ref == ref and job.position < finished]
+        crashed = [at for at in self.module.crashed.pop(ref, ()) if at < finished]
+        return replace(progress, running=tuple(sorted(running)), crashed=tuple(crashed))
 
     def _done(self, result: Any, item: Any) -> Any:
         again = super()._done(result, item)
-        self.progress += type(item) is Exit
+        if type(item) is Exit:
+            self.progress += 1
+        if not isinstance(item, OwnItem):  # a child may have ended
+            for upstream in self.upstreams.values():
+                if upstream.is_awaited and not self.module.jobs:
+                    self._confirm_now(upstream)
+                else:
+                    self._confirm_soon(upstream)
         self.end_when_empty()
         return again
 
@@ -175,7 +209,9 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
         if not isinstance(flags, Flags):
             return flags
         self.template = flags.child
-        self.jobs: dict[Pid, Ref] = {}  # the subscription whose event a child handles
+        self.jobs: dict[Pid, _Job] = {}
+        self.received: dict[Ref, int] = {}  # the events of each subscription so far
+        self.crashed: dict[Ref, list[int]] = {}  # positions that the producer has yet to learn
         self.sources: dict[Ref, tuple[Subscription, Options]] = {}
         self.over: dict[Ref, int] = {}  # children that have ended since the last request
         dynamic = Dynamic(flags.max_restarts, flags.max_seconds)
@@ -185,25 +221,27 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
         self, kind: str, options: Options, from_: Subscription, state: Dynamic, /
     ) -> Any:
         self.sources[from_.ref] = (from_, options)
-        self.over[from_.ref] = 0
+        self.over[from_.ref] = self.received[from_.ref] = 0
         if from_.pid is not None:
             ask(from_, options.max_demand)
         return Manual()
 
     def handle_cancel(self, why: Any, from_: Subscription, state: Dynamic, /) -> Any:
-        del self.sources[from_.ref], self.over[from_.ref]
+        del self.sources[from_.ref], self.over[from_.ref], self.received[from_.ref]
 
     def handle_events(self, events: list[Any], from_: Subscription, state: Dynamic, /) -> Any:
         function, args = self.template.start
-        for event in events:
+        first = self.received[from_.ref]
+        self.received[from_.ref] += len(events)
+        for position, event in enumerate(events, first):
             spec = replace(self.template, start=(function, (*args, event)))
             ok, value = self.start_one(spec, state)
             if ok and value[0] is not None:
-                self.jobs[value[0]] = from_.ref
+                self.jobs[value[0]] = _Job(from_.ref, position)
                 continue
             if not ok:
                 LOG.error("%r started no child for an event: %s", process.self_pid(), shown(value))
-            self._ended(from_.ref)
+            self._ended(_Job(from_.ref, position), has_crashed=not ok)
         return NoReply()
 
     def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
@@ -224,19 +262,23 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
             case Exit(Pid() as pid, _) | (str("$retry" | "$resume" | "$terminated"), Pid() as pid):
                 child = state.children.get(pid)
                 result = None if child is None else super().handle_info(message, state)
-                ref = self.jobs.pop(pid, None)
-                if ref is not None and child is not None and child.pid in state.children:
-                    self.jobs[child.pid] = ref  # it was restarted
-                elif ref is not None:
-                    self._ended(ref)
+                job = self.jobs.pop(pid, None)
+                if job is not None and child is not None and child.pid in state.children:
+                    self.jobs[child.pid] = job  # it was restarted
+                elif job is not None:
+                    has_crashed = type(message) is Exit and not is_shutdown(message.reason)
+                    self._ended(job, has_crashed)
                 return result
             case _:
                 return super().handle_info(message, state)
 
-    def _ended(self, ref: Ref) -> None:
-        """Ask for more events when enough children have ended."""
+    def _ended(self, job: _Job, has_crashed: bool) -> None:
+        """Note the end of a child, and ask for more events when enough children have ended."""
+        ref = job.ref
         if ref not in self.sources:
             return
+        if has_crashed:
+            self.crashed.setdefault(ref, []).append(job.position)
         from_, options = self.sources[ref]
         self.over[ref] += 1
         if self.over[ref] >= options.max_demand - options.min_demand:

@@ -42,18 +42,6 @@ WARNINGS: dict[str, Kind] = {
             "a decorator."
         ),
     ),
-    "full_partition": Kind(
-        loggers=("otpy.gen_stage",),
-        quote="drops events, because the buffer of a partition is full",
-        cause=(
-            "The consumer of one partition is slower than the producer, so the producer drops that "
-            "partition's events."
-        ),
-        remedy=(
-            "To make the producer wait for its slowest consumer, give the `PartitionDispatcher` "
-            'the option `when_full="wait"`.'
-        ),
-    ),
     "returned_starter": Kind(
         loggers=("otpy.supervisor",),
         quote="which started it with start_link, has returned",

@@ -87,6 +87,7 @@ from otpy.terms.reasons import (
     is_shutdown,
     is_word,
 )
+from otpy.terms.signals import Signal
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -497,6 +498,9 @@ class BehaviourLoop:
     def prepare_leave(self, signal: Leave) -> Effects:
         """Return the signals to send if the behaviour has its own way to drain; else None."""
         return None
+
+    def last_signals(self) -> list[Signal]:
+        return []
 
     def end_of_pauses(self) -> float | None:
         end, proc = self.orderly_end, self.proc

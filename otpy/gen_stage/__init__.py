@@ -46,6 +46,7 @@ Here all stages wait for the process ``b.9``, the consumer. The words after "whi
   call ``gen_stage.ask``.
 - "has no consumer", "has no producer": the neighboring stage has ended, or the subscription was
   never made.
+- "has no consumer for the partition 1": that partition's buffer is full, and holds up the others.
 """
 
 from collections.abc import Iterable, Iterator
@@ -122,7 +123,7 @@ class GenStage(GenServer[S], Generic[S]):
 
     The other callbacks return the same results as in a ``GenServer``, or ``Emit(events, state)`` to
     send events to the consumers. To answer a call as well, add ``reply=value``.
-    ``Emit(events, last=True)`` ends the stage with "normal" once its consumers have all events.
+    ``Emit(events, last=True)`` ends the stage with "normal" once all its events are handled.
 
     **Stopping.** A stage that is stopped first *drains*: it finishes the events that are under way,
     for at most four fifths of its ``shutdown`` time. If that time is "infinity", as for a
@@ -143,9 +144,8 @@ class GenStage(GenServer[S], Generic[S]):
     it again every second. The other events go on meanwhile, so the event is handled out of order.
     The node reports this as the problem ``stage_events_unreadable``.
 
-    With ``max_deliveries``, the event waits in the producer until any consumer can read it. Without
-    that option, the event waits in the consumer. If the subscription ends first, the event is lost,
-    and the log says so.
+    The event waits in the producer until any consumer can read it. Only the event of a broadcast
+    waits in the consumer. If that subscription ends first, the event is lost, and the log says so.
 
     An unreadable event is not confirmed, and does not count towards ``max_deliveries``. If the
     producer keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are
@@ -189,6 +189,10 @@ class GenStage(GenServer[S], Generic[S]):
             "handle_done",
         )
 
+    @classmethod
+    def _otpy_saves_failed(cls) -> bool:
+        return cls.handle_failed is not GenStage.handle_failed
+
     def init(self, arg: Any, /) -> Any:
         """Return the stage's role: ``Producer``, ``Consumer`` or ``ProducerConsumer``."""
         raise NotImplementedError(f"{type(self).__name__} has no init")
@@ -228,8 +232,14 @@ class GenStage(GenServer[S], Generic[S]):
     def handle_failed(self, events: list[Any], reason: Any, state: S, /) -> Next[S]:
         """Save events that no consumer will get; by default their number is logged.
 
-        ``reason`` is "buffer_full", "no_partition", or "max_deliveries" for an event that has
-        crashed that many consumers.
+        ``reason`` is one of these:
+
+        - "consumer_ended": a consumer ended while it was handling the events, so it may have
+          handled some of them.
+        - "max_deliveries": the event has crashed that many consumers.
+        - "buffer_full": the buffer has overflowed. A ``Producer`` that defines this method buffers
+          10,000 events, unless you pass another ``buffer_size``.
+        - "no_partition": the ``hash`` of a ``PartitionDispatcher`` gave no known partition.
         """
         LOG.error(
             "%s %s gives up %d events: %s",
@@ -329,15 +339,20 @@ def sync_subscribe(
     - "resubscribe": the consumer waits until a process has the producer's name, and subscribes
       again.
 
-    **Crashes.** With ``max_deliveries``, the producer keeps each event until the consumer has
-    handled it. If the consumer dies, the next consumer gets these events. The list that was being
+    **Crashes.** The producer keeps each event until the consumer has handled it. If the consumer
+    dies, the next consumer gets the events that it had not begun, and the list that it was handling
+    goes to the producer's ``handle_failed``. No event is delivered twice. So all unfinished events
+    go to ``handle_failed`` in a broadcast, because the other consumers have had them already, and
+    when the consumer's node is lost, because that consumer may still be running.
+
+    With ``max_deliveries``, the next consumer gets all unfinished events. The list that was being
     handled is delivered one event at a time, to single out a bad event. An event that has crashed
     ``max_deliveries`` consumers goes to the producer's ``handle_failed``. A shutdown of the
     consumer or its node does not count as a crash.
 
-    A stage in the middle confirms an event once all events that it has emitted in response are
-    confirmed. Confirmations travel with the requests for more events, so they cost no extra
-    messages.
+    A stage in the middle is a producer too, so its crash loses the events in its buffer. With
+    ``max_deliveries``, it gets their inputs again, because it confirms an event only once all
+    events that it has emitted in response are confirmed.
 
     **Other options.** ``partition`` names the consumer's partition in a ``PartitionDispatcher``.
     With a ``BroadcastDispatcher``, ``selector`` is a function that says whether the consumer wants
@@ -488,9 +503,9 @@ def from_enumerable(
 ) -> Pid:
     """Start a producer, linked to the caller, that emits the items of an iterable.
 
-    The producer reads an item only when a consumer has asked for it. Once the consumers have the
-    last item, the producer ends with "normal". It runs on a thread of its own, because your
-    iterable may block. If the iterable never blocks, you can pass ``green=True`` to save the
+    The producer reads an item only when a consumer has asked for it. Once the consumers have
+    handled the last item, the producer ends with "normal". It runs on a thread of its own, because
+    your iterable may block. If the iterable never blocks, you can pass ``green=True`` to save the
     thread.
     """
     current_for_blocking("gen_stage.from_enumerable")

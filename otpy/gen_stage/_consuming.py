@@ -1,18 +1,33 @@
 """The consumer's side of a stage: it subscribes, handles events, and asks for more.
 
 It has an ``Intake`` of ``_machine.py`` for each subscription.
+
+Without ``max_deliveries``, confirmations cost almost no messages. They travel with the requests for
+more events, or follow after ``CONFIRM_DELAY``. The producer needs exact numbers only when the
+consumer ends, and gets them from ``last_signals``, even after a kill.
 """
 
 from collections import deque
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
 from otpy import process
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, NoReply
-from otpy.gen_stage._items import MORE, Again, Due, Ending, Handling, SubscribeTo, Subscribing
+from otpy.gen_stage._items import (
+    MORE,
+    Again,
+    Confirm,
+    Due,
+    Ending,
+    Handling,
+    SubscribeTo,
+    Subscribing,
+)
 from otpy.gen_stage._machine import Dispatcher
-from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Subscribe, Subscription
-from otpy.gen_stage._subscriptions import Upstream, located, subscribe
+from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Progress, Subscribe, Subscription
+from otpy.gen_stage._subscriptions import Upstream, knows_progress, located, subscribe
 from otpy.gen_stage._unreadable import Keeps, ReadAgain, read_message
 from otpy.runtime.delivery import send_from
 from otpy.runtime.logger import logger
@@ -20,9 +35,11 @@ from otpy.runtime.unreadable import UnreadMessage
 from otpy.terms.gaps import gap_in, readable_reason
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import is_shutdown
+from otpy.terms.signals import Message, Signal
 from otpy.terms.values import type_of
 
 LOG = logger("otpy.gen_stage")
+CONFIRM_DELAY = 0.1  # seconds after which handled events are confirmed without a request for more
 Role = Literal["producer", "consumer", "producer_consumer"]
 
 
@@ -59,6 +76,27 @@ class ConsumingLoop(Loop):
     def end_when_empty(self) -> None:
         """End if the stage is to end, and no events are left."""
         raise NotImplementedError
+
+    def last_signals(self) -> list[Signal]:
+        """Tell each producer how many of its events this stage has finished and begun."""
+        return [
+            Message(self.proc.pid, one.subscription.pid, self._last_progress(one))
+            for one in list(self.upstreams.values())
+            if self._may_report(one)
+        ]
+
+    def _may_report(self, upstream: Upstream) -> bool:
+        producer = upstream.subscription.pid
+        return producer is not None and knows_progress(self.proc.node, producer)
+
+    def _last_progress(self, upstream: Upstream) -> Progress:
+        intake = upstream.intake
+        progress = Progress(upstream.subscription.ref, last=(intake.finished, intake.begun))
+        return self._with_children(progress, upstream)
+
+    def _with_children(self, progress: Progress, upstream: Upstream) -> Progress:
+        """Add to a report what has become of the events that were passed to children."""
+        return progress
 
     def _later(self) -> None:
         """Go on after the messages that wait now."""
@@ -143,12 +181,16 @@ class ConsumingLoop(Loop):
             process.send_after(self.proc.pid, message, upstream.unreadable.retry_at, abs=True)
 
     def _unconfirmed(self, upstream: Upstream) -> int:
-        """Return how many events of a subscription are handled and wait for the next stage."""
+        """Return how many events of a subscription are handled, but not confirmed."""
+        intake = upstream.intake
+        if not intake.confirms:
+            return intake.finished - intake.confirmed
         return sum(count for _, one, count in self.inputs if one is upstream)
 
     def _keeps(self, item: Keeps) -> None:
-        if item.ref in self.upstreams:
-            self.upstreams[item.ref].unreadable.gives_back = True
+        if (upstream := self.upstreams.get(item.ref)) is not None:
+            upstream.is_kept = True
+            upstream.unreadable.gives_back = True
 
     def _may_handle(self) -> bool:
         """Return whether there is time for more events, and the stage's consumers want them."""
@@ -191,6 +233,9 @@ class ConsumingLoop(Loop):
     def _handle_events(self, upstream: Upstream, events: list[Any]) -> Any:
         self.number += 1
         count = len(events)  # the callback may change the list
+        upstream.intake.begun += count
+        if not self.proc.alive:  # after a kill on another thread, the next consumer may get them
+            self.proc.raise_dead()
         self.proc.timing = None  # restart the stall timer; faster than calling ``begin_callback``
         try:
             result = self.module.handle_events(events, upstream.subscription, self.state)
@@ -212,16 +257,19 @@ class ConsumingLoop(Loop):
         """Ask for more events, and confirm those that were handled."""
         intake = upstream.intake
         demand = intake.handled(count)
-        confirmed = held = 0
+        intake.open += demand
+        subscription = upstream.subscription
         if intake.confirms and self.dispatcher is not None:
             self.inputs.append((self.number, upstream, count))
-            held = count
-        elif intake.confirms:
-            confirmed = count
-        if demand or confirmed or held:
-            intake.open += demand
-            subscription = upstream.subscription
-            send_from(self.proc, subscription.pid, Ask(subscription.ref, demand, confirmed, held))
+            send_from(self.proc, subscription.pid, Ask(subscription.ref, demand, held=count))
+        elif demand or intake.confirms:
+            handled = intake.finished - intake.confirmed
+            intake.confirmed = intake.finished
+            send_from(self.proc, subscription.pid, Ask(subscription.ref, demand, handled))
+        elif upstream.is_awaited or self._unconfirmed(upstream) >= upstream.options.max_demand:
+            self._confirm_now(upstream)
+        else:
+            self._confirm_soon(upstream)
         if self.inputs:
             self._confirm()
         if self.flushing:
@@ -231,6 +279,28 @@ class ConsumingLoop(Loop):
                 if other.intake.size or other.end is not None:
                     self._later()
                     break
+
+    def _confirm_now(self, upstream: Upstream) -> None:
+        """Confirm the handled events of a subscription without ``max_deliveries``."""
+        subscription = upstream.subscription
+        progress = Progress(subscription.ref, self._unconfirmed(upstream))
+        upstream.intake.confirmed = upstream.intake.finished
+        progress = self._with_children(progress, upstream)
+        if self._may_report(upstream):
+            send_from(self.proc, subscription.pid, progress)
+
+    def _confirm_soon(self, upstream: Upstream) -> None:
+        """Confirm the handled events soon, so that an idle producer does not hold on to them."""
+        if self.idle_timeout is not None:  # the message of a timer would restart the timeout
+            self._confirm_now(upstream)
+        elif not upstream.confirms_soon:
+            upstream.confirms_soon = True
+            process.send_after(self.proc.pid, Confirm(upstream.subscription.ref), CONFIRM_DELAY)
+
+    def _on_confirm(self, item: Confirm) -> None:
+        if (upstream := self.upstreams.get(item.ref)) is not None:
+            upstream.confirms_soon = False
+            self._confirm_now(upstream)
 
     def _confirm(self) -> None:
         """Confirm the events of which nothing is left in this stage or on its way."""
@@ -262,6 +332,8 @@ class ConsumingLoop(Loop):
     def _left(self, upstream: Upstream) -> Any:
         """Forget a subscription whose events are handled, and call ``handle_cancel``."""
         subscription = upstream.subscription
+        if self._may_report(upstream):  # children outlive the subscription, so none of them fails
+            process.send(subscription.pid, replace(self._last_progress(upstream), running=()))
         del self.upstreams[subscription.ref]
         self.urgent.pop(subscription.ref, None)
         upstream.unreadable.forget()

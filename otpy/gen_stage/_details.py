@@ -11,6 +11,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
+from otpy.terms.texts import shown
 
 READ_ATTEMPTS = 10  # attempts to read tables that change meanwhile
 MAX_STAGES = 100  # stages that the search for the bottleneck visits
@@ -115,6 +116,10 @@ def _next(loop: ProducingLoop) -> tuple[Any, str]:
         return None, "holds demand back"
     if dispatcher is not None and dispatcher.wanted() <= 0:
         subscribers = [one for one in dispatcher.subscribers.values() if not one.closed]
+        if blocking := dispatcher.blocking():
+            subscribers = [one for one in subscribers if one.place in blocking]
+            if not subscribers:
+                return None, f"has no consumer for the partition {shown(blocking[0])}"
         if not subscribers:
             return None, "has no consumer"
         slowest = min(subscribers, key=lambda one: one.credit + held_back.get(one.key, 0))

@@ -175,6 +175,9 @@ class DrainingLoop(ProducingLoop):
         if upstream is None:
             return None
         upstream.intake.flush()
+        upstream.is_awaited = True
+        if not upstream.intake.confirms and self._unconfirmed(upstream):
+            self._confirm_now(upstream)
         return self._hurry(upstream, upstream.intake.size + self._unconfirmed(upstream))
 
     def _hurry(self, upstream: Upstream, count: float) -> Any:
@@ -239,15 +242,16 @@ class DrainingLoop(ProducingLoop):
         raise ProcessExit(item.request)
 
     def run_terminate(self, reason: Any) -> Any:
-        if is_shutdown(reason):
-            self._warn_of_events_left()
+        self._warn_of_events_left()
         return super().run_terminate(reason)
 
     def events_left(self) -> int:
         """Return how many events end with this stage, because no producer keeps them."""
-        left = sum(one.intake.size for one in self.upstreams.values() if not one.intake.confirms)
+        upstreams = self.upstreams.values()
+        left = sum(one.intake.size for one in upstreams if not (one.intake.confirms or one.is_kept))
         if self.dispatcher is not None and not self.inputs:
             left += self.dispatcher.buffered() + self.dispatcher.unconfirmed()
+            left += sum(len(events) for events, _ in self.dispatcher.failed)
         return left
 
     def _warn_of_events_left(self) -> None:

@@ -8,6 +8,7 @@ from otpy.behaviours._loop import OwnItem
 from otpy.gen_stage._messages import Options
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Notice
+from otpy.terms.pid import Ref
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
@@ -138,6 +139,12 @@ MORE: Final = More()
 
 class Due(msgspec.Struct, Notice, frozen=True):
     """The message of a timer: a batch is complete, or a rate allows more events."""
+
+
+class Confirm(msgspec.Struct, Notice, frozen=True):
+    """The message of a timer: confirm the events that no request for more has confirmed."""
+
+    ref: Ref
 
 
 class DrainCheck(msgspec.Struct, Notice, frozen=True):

@@ -18,12 +18,13 @@ from typing import Any, Final
 from otpy import process
 from otpy.behaviours._loop import NOW, OwnItem
 from otpy.behaviours._singleton.handover import decline
-from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
+from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.gen_stage._consuming import LOG, Role
 from otpy.gen_stage._details import stage
 from otpy.gen_stage._draining import DrainingLoop
 from otpy.gen_stage._items import (
     Again,
+    Confirm,
     Done,
     DrainCheck,
     Due,
@@ -37,7 +38,17 @@ from otpy.gen_stage._items import (
     SubscribeTo,
     Subscribing,
 )
-from otpy.gen_stage._messages import Ask, Cancel, Closed, Drain, Events, Flush, Leave, Subscribe
+from otpy.gen_stage._messages import (
+    Ask,
+    Cancel,
+    Closed,
+    Drain,
+    Events,
+    Flush,
+    Leave,
+    Progress,
+    Subscribe,
+)
 from otpy.gen_stage._results import Consumer, Emit, Manual, Producer, ProducerConsumer
 from otpy.gen_stage._subscriptions import Upstream
 from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain, ReadAgain
@@ -50,6 +61,7 @@ from otpy.terms.handover import proof_of
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
+from otpy.terms.reasons import is_shutdown
 from otpy.terms.values import type_of
 
 
@@ -80,6 +92,12 @@ class StageLoop(DrainingLoop):
                 self.demand_mode = result.demand
                 self.emitted = deque() if result.track_done else None
             if kind is not Consumer:
+                result.dispatcher.set_limit(
+                    result.buffer_size,
+                    result.buffer_keep,
+                    is_source=kind is Producer,
+                    saves_failed=self.module._otpy_saves_failed(),
+                )
                 self.dispatcher = result.dispatcher
             if kind is not Producer:
                 for producer, options in result.subscribe_to:
@@ -100,7 +118,7 @@ class StageLoop(DrainingLoop):
                 decline(self.proc, item.from_, "shutdown")
                 return None
             if kind is not More:
-                self.progress += kind is Ask
+                self.progress += kind is Ask or kind is Progress
                 self._later()  # this checks whether the drain is over
         if own is None:
             if not isinstance(item, (Call, Cast)) or type_of(item.request) not in REQUESTS:
@@ -183,6 +201,8 @@ class StageLoop(DrainingLoop):
             item.upstream.intake.manual = True
             again = self._after(result)
         else:
+            if kind is Stop and type(item) is Handling and is_shutdown(result.reason):
+                item.upstream.intake.finished += item.count  # it ends after this list, not in it
             again = super()._done(result, item)
         if isinstance(item, OwnItem):
             self._finish(item)
@@ -223,8 +243,10 @@ class StageLoop(DrainingLoop):
 HANDLERS: Final[dict[type, Callable[[Any, Any], Any]]] = {
     Events: StageLoop._events,
     Ask: StageLoop._asked,
+    Progress: StageLoop._progressed,
     More: StageLoop._more,
     Due: StageLoop._due,
+    Confirm: StageLoop._on_confirm,
     Again: StageLoop._again,
     Subscribe: StageLoop._subscribe_consumer,
     Closed: StageLoop._closed,

@@ -4,6 +4,7 @@
 |-------------|-------------|-------------|--------------------------------------------------------|
 | ``Subscribe`` | consumer  | producer    | a new subscription, still without demand               |
 | ``Ask``     | consumer    | producer    | send ``demand`` more events; ``handled`` ones are done |
+| ``Progress`` | consumer   | producer    | what has become of the events that were sent           |
 | ``Events``  | producer    | consumer    | events that were asked for                             |
 | ``Cancel``  | any process | producer    | end the subscription                                   |
 | ``Closed``  | producer    | consumer    | no more events come                                    |
@@ -83,6 +84,21 @@ class Ask(msgspec.Struct, Notice, frozen=True, gc=False):
     held: int = 0
 
 
+class Progress(msgspec.Struct, Notice, frozen=True):
+    """The consumer has handled so many more events. Stages of otpy 0.9 do not know this message.
+
+    ``running`` has the positions of the events that children of the consumer still handle, and
+    ``crashed`` those whose children have crashed since the last report. ``last`` comes from a
+    consumer that has ended: how many events it has finished and begun in all.
+    """
+
+    ref: Ref
+    handled: int = 0
+    running: tuple[int, ...] = ()
+    crashed: tuple[int, ...] = ()
+    last: tuple[int, int] | None = None
+
+
 class Events(msgspec.Struct, Notice, frozen=True):
     """Events of a subscription. With ``alone`` each is to be handled in a list of its own."""
 
@@ -125,9 +141,10 @@ class Drain(msgspec.Struct, Notice, frozen=True):
 
 
 class Flush(msgspec.Struct, Notice, frozen=True):
-    """An earlier stage is being shut down, and waits for the events that were sent so far.
+    """An earlier stage is ending, and waits for the events that were sent so far.
 
-    The consumer handles its incomplete batch, and collects later events as usual.
+    The consumer handles its incomplete batch, and collects later events as usual. From now on it
+    confirms each list at once.
     """
 
     ref: Ref

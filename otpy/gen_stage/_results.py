@@ -7,7 +7,6 @@ import msgspec
 
 from otpy.behaviours.results import UNSET, NoReply, Ok
 from otpy.gen_stage._machine import (
-    BUFFER_SIZE,
     NO_LIMIT,
     BroadcastDispatcher,
     DemandDispatcher,
@@ -61,7 +60,7 @@ else:  # the fields of a subclass would come after ``state``
 
         Every callback except ``init`` and ``terminate`` may return it. ``state`` is the stage's
         next state, and ``reply`` answers a call. With ``last=True``, the stage ends with "normal"
-        as soon as its consumers have all events.
+        as soon as its consumers have handled all events.
 
         In Elixir, this is ``{:noreply, events, state}`` or ``{:reply, reply, events, state}``.
         """
@@ -83,22 +82,26 @@ class Producer(Ok[S], Generic[S]):
 
     - ``dispatcher`` decides which consumer gets an event. Pass a new ``DemandDispatcher()``, which
       is the default, ``BroadcastDispatcher()`` or ``PartitionDispatcher(...)``.
-    - ``buffer_size`` is the number of events that can wait because no consumer has asked for them.
-      When the buffer overflows, the oldest events go to ``handle_failed``, and the node emits the
-      telemetry event ``stage_buffer_full``.
-    - ``buffer_keep="first"`` gives up the newest events instead of the oldest.
+    - ``buffer_size`` limits the events that wait because no consumer has asked for them. When the
+      buffer overflows, the oldest events go to ``handle_failed``, and the node emits the telemetry
+      event ``stage_buffer_full``.
+    - ``buffer_keep="first"`` gives up the newest events instead, and "last" the oldest.
     - ``demand="accumulate"`` holds the demand back until you call
       ``gen_stage.demand(stage, "forward")``. For example, you can let all consumers subscribe
       before a broadcast begins.
     - ``track_done=True`` passes the events that have gone through the whole pipeline to the stage's
       ``handle_done``.
 
+    By default the buffer drops nothing. Once 10,000 events wait, the node reports the problem
+    ``stage_backlog``, until half of them are gone. However, if you pass ``buffer_keep`` or define
+    ``handle_failed``, ``buffer_size`` is 10,000 by default. Pass ``math.inf`` to lift that limit.
+
     Raises ``BadArgument`` for an invalid option.
     """
 
     dispatcher: Dispatcher | None = None
-    buffer_size: float = BUFFER_SIZE
-    buffer_keep: Keep = "last"
+    buffer_size: float | None = None
+    buffer_keep: Keep | None = None
     demand: DemandMode = "forward"
     track_done: bool = False
     __released_fields__: ClassVar[int] = 8
@@ -135,8 +138,8 @@ class ProducerConsumer(Ok[S], Generic[S]):
 
     subscribe_to: Sequence[Any] = ()
     dispatcher: Dispatcher | None = None
-    buffer_size: float = NO_LIMIT
-    buffer_keep: Keep = "last"
+    buffer_size: float | None = None
+    buffer_keep: Keep | None = None
 
     def __post_init__(self) -> None:
         self.subscribe_to = subscriptions(self.subscribe_to)
@@ -150,19 +153,16 @@ def check_demand(mode: object) -> None:
 
 
 def _dispatcher(given: Any, size: object, keep: Any) -> Dispatcher:
-    """Return the dispatcher of a new stage, with the limit of its buffer."""
+    """Return the dispatcher of a new stage, and check the options of its buffer."""
     dispatcher: Any = DemandDispatcher() if given is None else given
     if not isinstance(dispatcher, Dispatcher) or dispatcher.used:
         raise BadArgument(
             f"dispatcher={shown(given)}; expected a new DemandDispatcher(), BroadcastDispatcher() "
             "or PartitionDispatcher(...)"
         )
-    limit: Any = size
-    if not (is_whole(size, 0) or size == NO_LIMIT):
+    if not (size is None or is_whole(size, 0) or size == NO_LIMIT):
         raise BadArgument(f"buffer_size={shown(size)}; expected an int of at least 0, or infinity")
-    if keep not in ("first", "last"):
+    if keep not in (None, "first", "last"):
         raise BadArgument(f"buffer_keep={shown(keep)}; expected 'first' or 'last'")
     dispatcher.used = True
-    dispatcher.limit = limit
-    dispatcher.keep = keep
     return dispatcher

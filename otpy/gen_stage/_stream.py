@@ -187,9 +187,7 @@ class Stream(ClosingIterator, Generic[T]):
         if upstream is None:
             return
         demand = upstream.intake.handled(count)
-        if demand and upstream.end is None:
-            ref = upstream.subscription.ref
-            process.send(upstream.subscription.pid, Ask(ref, demand, demand))
+        process.send(upstream.subscription.pid, Ask(upstream.subscription.ref, demand, count))
 
     def _wait(self, timeout: float | None) -> None:
         mine = self._upstreams

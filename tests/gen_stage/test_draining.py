@@ -23,7 +23,6 @@ from otpy.gen_stage import (
     BroadcastDispatcher,
     Consumer,
     Emit,
-    PartitionDispatcher,
     Producer,
     ProducerConsumer,
 )
@@ -216,7 +215,7 @@ def test_a_drain_that_runs_out_of_time_ends_gracefully_and_counts_the_rest():
 
     lines = simulated(body).splitlines()
     left = [int(line.split(" stops with ")[1].split()[0]) for line in lines]
-    assert (len(left), sum(left), book.failed) == (2, 1500 - len(book.handled), [])
+    assert (len(left), sum(left), book.failed) == (1, 1500 - len(book.handled), [])
 
 
 def test_a_consumer_that_is_killed_in_its_shutdown_blames_no_event():
@@ -387,17 +386,6 @@ def test_accumulate_holds_back_buffered_events_and_can_be_read():
         assert [book.handled for book in books] == [[1, 2, 3]] * 2
 
     assert simulated(body) == ""
-
-
-def test_the_first_event_that_a_partition_drops_is_a_warning():
-    def body():
-        book = Book()
-        Source.start_link((book, {"dispatcher": PartitionDispatcher(1), "buffer_size": 2}))
-        for events in ([1, 2, 3], [4], []):
-            gen_stage.call("source", events)
-        assert book.failed == [1, 2]
-
-    assert simulated(body).count('when_full="wait"') == 1
 
 
 class HastySink(Sink, drain=False):

@@ -415,13 +415,13 @@ def test_stage_11_when_a_consumer_ends_the_others_go_on():
 
 
 @simulated
-def test_stage_12_what_a_consumer_had_not_handled_is_lost_when_it_dies():
+def test_stage_12_what_a_consumer_had_not_begun_goes_to_the_next_when_it_dies():
     producer = gen_stage.start(Numbers, {})
     first = collect(producer, "a", max_demand=10, seconds=1000.0)
     assert received("a") == [[0, 1, 2, 3, 4]]  # the next five wait in its mailbox
     process.exit(first, "kill")
     collect(producer, "b", max_demand=10, seconds=1000.0)
-    assert received("b") == [[10, 11, 12, 13, 14]]
+    assert received("b") == [[5, 6, 7, 8, 9]]
 
 
 @simulated
@@ -850,7 +850,7 @@ def test_exb_15_a_full_partition_may_hold_back_the_producer_instead():
     assert 20 < len(flat(received("works", 10.0))) < 50
     process.exit(hangs, "kill")
     collect(producer, "next", partition=0, max_demand=4, seconds=0.1)
-    assert flat(received("next", 10.0))[:5] == [8, 10, 12, 14, 16]
+    assert flat(received("next", 10.0))[:5] == [4, 6, 8, 10, 12]
     assert len(flat(received("works"))) > 100
 
 

@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from otpy import At, CallExit, Exit, GenStage, gen_stage, process, self_pid, supervisor
+from otpy import At, CallExit, Down, Exit, GenStage, gen_stage, process, self_pid, supervisor
 from otpy.gen_stage import Consumer, Emit, Producer
 
 
@@ -42,6 +42,20 @@ def stop_producer():
 def end_of_consumer(to):
     pid = gen_stage.start_link(Sink, (self_pid(), At("source", to), {}))
     return process.receive(Exit, where=lambda one: one.pid == pid, timeout=30.0).reason
+
+
+def start_finite_producer():
+    process.unlink(gen_stage.from_enumerable(range(25), name="finite"))
+
+
+def consume_to_the_end(to):
+    """Return the events that a consumer with the default options gets before its producer ends."""
+    options = {"batch": None, "max_deliveries": None, "max_demand": 6}
+    process.monitor(gen_stage.start(Sink, (self_pid(), At("finite", to), options)))
+    events = []
+    while not isinstance(message := process.receive(list, Down, timeout=30.0), Down):
+        events += message
+    return [events, message.reason]
 
 
 def streamed(to):

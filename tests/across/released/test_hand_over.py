@@ -35,9 +35,13 @@ def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
     assert new.ask("mixed_calls:start_child", old.name) == old.name
 
 
-def test_a_consumer_drains_with_a_released_producer(start_members):
+def test_stages_work_with_released_ones(start_members):
     old, new = members = start_members()({"imports": "mixed_stages"}, old=LATEST, new="current")
     ask_all(members, "sees", [member.name for member in members])
     old.ask("mixed_stages:start_producer")
     assert new.ask("mixed_stages:consume_and_stop", old.name) == [[0, 1], [2]]
+    for producer, consumer in ((old, new), (new, old)):
+        producer.ask("mixed_stages:start_finite_producer")
+        seen = consumer.ask("mixed_stages:consume_to_the_end", producer.name)
+        assert seen == [[*range(25)], "normal"]
     assert old.complaints() == new.complaints() == ""

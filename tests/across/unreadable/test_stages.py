@@ -119,7 +119,7 @@ def test_the_other_events_go_on_and_the_rest_follows_the_import(cluster, how, op
     c.call("a", emit, MIXED)
     c.wait_for(lambda: c.call("b", seen) == READABLE)
     assert "shop:Coupon is not loaded" in c.call("b", problems)["stage_events_unreadable"]
-    if "max_deliveries" in options and not broadcast:
+    if not broadcast:
         assert c.call("a", unconfirmed) >= len(COUPONS)
     c.call("b", install, NEW)
     c.wait_for(lambda: sorted(c.call("b", seen)[3:]) == COUPONS)
@@ -167,8 +167,8 @@ def stop_orders():
     gen_stage.stop("orders", "normal")
 
 
-def test_the_loss_is_logged_if_a_producer_ends_that_keeps_no_events(cluster):
-    c, _ = started(cluster, options={"cancel": "temporary"})
+def test_the_loss_is_logged_if_a_producer_ends_that_takes_no_events_back(cluster):
+    c, _ = started(cluster, options={"cancel": "temporary"}, broadcast=True)
     c.call("a", emit, MIXED)
     c.wait_for(lambda: c.call("b", seen) == READABLE)
     c.call("a", stop_orders)
