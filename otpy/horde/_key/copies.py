@@ -4,7 +4,7 @@ Callers on other nodes never share an object with the state. Without the copies,
 key happens to run would decide whether a caller's later edit changes the state.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -12,11 +12,8 @@ from otpy.behaviours._methods import MethodCall
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied, is_named_instance
 from otpy.horde._routing.repeats import ONCE_ONLY
-from otpy.runtime.process_state import Call, From
+from otpy.runtime.process_state import Call, Process
 from otpy.terms.values import type_of
-
-if TYPE_CHECKING:
-    from otpy.horde._key.loop import KeyLoop
 
 
 def copy_of_request(cls: type, request: Any) -> Any:
@@ -38,18 +35,17 @@ def copy_of_request(cls: type, request: Any) -> Any:
     return replace(request, arguments=arguments)
 
 
-def copy_plain_call(loop: "KeyLoop", call: Call) -> None:
+def copy_plain_call(proc: Process, cls: type, call: Call) -> None:
     """Copy the request of a local call that was sent directly to the key's pid.
 
     Calls from processes that the key itself has started are not copied.
     """
-    caller = loop.proc.node.procs.get(call.from_.pid)
-    if caller is not None and loop.proc.pid not in (*caller.callers, *caller.ancestors):
-        call.request = copy_of_request(loop.child[0], call.request)
+    caller = proc.node.procs.get(call.from_.pid)
+    if caller is not None and proc.pid not in (*caller.callers, *caller.ancestors):
+        call.request = copy_of_request(cls, call.request)
 
 
-def copy_of_reply(loop: "KeyLoop", from_: From, value: Any) -> Any:
-    """Copy a reply for a local caller. A reply to another node is copied by being sent."""
-    module = loop.child[0].__module__
-    is_constant = value is not loop.state and is_named_instance(value, module)
-    return value if is_constant or not loop.proc.node.is_here(from_.pid) else copied(value, module)
+def copy_of_reply(cls: type, value: Any, state: Any) -> Any:
+    """Copy a reply of a key of ``cls``, unless it is one of the program's constants."""
+    is_constant = value is not state and is_named_instance(value, cls.__module__)
+    return value if is_constant else copied(value, cls.__module__)

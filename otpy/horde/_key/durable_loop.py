@@ -32,7 +32,7 @@ from otpy.distribution.codec import PLAIN, decode_exact
 from otpy.horde._children.local_child import callback
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
 from otpy.horde._key.constants import ClassConstants
-from otpy.horde._key.copies import copy_of_reply, copy_plain_call
+from otpy.horde._key.copies import copy_plain_call
 from otpy.horde._key.first_state import check_first_state, own_first_state
 from otpy.horde._key.fresh_values import has_fresh_value
 from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
@@ -361,7 +361,7 @@ class DurableLoop(KeyLoop):
             # Register the call now, because the row check may end the process.
             self.proc.take_call(item.from_)
             if item.from_.tag > 0:  # from ``gen_server.call``, which has not copied the request
-                copy_plain_call(self, item)
+                copy_plain_call(self.proc, self.child[0], item)
         self._check_row(item, is_request=is_call or kind is Posted)
         if is_call and type(item.request) is MethodCall and item.request.owner == OWNER:
             self._handle_own_call(item)
@@ -615,7 +615,7 @@ class DurableLoop(KeyLoop):
         return result
 
     def _new_reply(self, from_: From, value: Any) -> HeldReply:
-        copy = value if type(value) in PLAIN else copy_of_reply(self, from_, value)
+        copy = value if type(value) in PLAIN else self._copy_for(from_, value)
         return HeldReply(from_, copy, is_copy=copy is not value)
 
     def _hold_reply(self, from_: From, value: Any) -> None:

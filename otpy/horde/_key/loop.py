@@ -280,14 +280,19 @@ class KeyLoop(ChildLoop):
         has_reply = issubclass(type_of(result), (Reply, Stop)) and result.reply is not UNSET
         if not has_reply or type(result.reply) in PLAIN:
             return result
-        return replace(result, reply=copy_of_reply(self, from_, result.reply))
+        return replace(result, reply=self._copy_for(from_, result.reply))
+
+    def _copy_for(self, from_: From, value: Any) -> Any:
+        """Copy a reply for a local caller. A reply to another node is copied by being sent."""
+        is_local = self.proc.node.is_here(from_.pid)
+        return copy_of_reply(self.child[0], value, self.state) if is_local else value
 
     def holds_reply(self, from_: From, value: Any) -> bool:
         """Send a copy of a reply that this process gives with ``gen_server.reply``."""
         me = current()
         is_own_call = me is self.proc and from_.server == me.pid
         if is_own_call:
-            answer_later(me, from_, True, copy_of_reply(self, from_, value))
+            answer_later(me, from_, True, self._copy_for(from_, value))
         return is_own_call
 
     # Messages.

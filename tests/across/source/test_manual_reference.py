@@ -116,7 +116,7 @@ def test_help_shows_the_options_of_a_horde_with_their_defaults_and_the_usual_one
     defaults = {name: one.default for name, one in shown.items() if one.default is not one.empty}
     assert defaults == horde.dynamic_supervisor.start_link.__kwdefaults__
     text = "".join(pydoc.plain(pydoc.render_doc(horde.child_spec)).split())
-    assert "child_spec(*,name,store=...,idle_timeout=None," in text
+    assert "child_spec(*,name,store=Ellipsis,idle_timeout=None," in text
 
 
 def test_each_option_of_a_horde_has_a_paragraph_in_the_order_of_the_signature():
