@@ -9,13 +9,9 @@ PRELUDE = """
 import asyncio, atexit, multiprocessing, os, signal, sys, threading, time
 from otpy import *
 from otpy import agent, aio, dynamic_supervisor, gen_server, gen_statem, pool, process, supervisor
-from otpy.behaviours._ends import casts, program
 
 def say(*words):
     os.write(1, (" ".join(map(str, words)) + "\\n").encode())
-
-def hurry():
-    program.EXIT_TIME = 0.2
 
 class Mailer(GenServer):
     def init(self, name):
@@ -247,7 +243,6 @@ class Endless(Mailer):
 
 class OptedOut(Closing, terminate_on_shutdown=False): pass
 
-casts.OWN_CASTS_TIME, program.EXIT_TIME = 0.05, 1e6
 supervisor.start_link([child(Closing, "a"), child(Busy, "b"), (Task, threading.Event().wait)])
 gen_server.cast(alone(Endless, "c"), "go")
 gen_server.cast(alone(OptedOut, "d"), "hang")
@@ -256,7 +251,7 @@ gen_server.cast(alone(OptedOut, "d"), "hang")
 
 
 @pytest.mark.parametrize(
-    "end", ["hurry(); go()", "node = Node().start(); node.run(go); node.stop(2); os._exit(0)"]
+    "end", ["go()", "node = Node().start(); node.run(go); node.stop(2); os._exit(0)"]
 )
 def test_a_cast_that_never_returns_is_named(run, end):
     go = "go = lambda: (alone(name='b'), gen_server.cast(alone(), 'hang'), send())\n"
@@ -270,7 +265,7 @@ def test_a_cast_that_never_returns_is_named(run, end):
 
 
 def test_terminate_overtakes_a_backlog_and_the_rest_is_counted(run):
-    (*sent, last), errors = run("hurry(); tree(); send(1000)", is_quiet=False)
+    (*sent, last), errors = run("tree(); send(1000)", is_quiet=False)
     assert last == "a closed"
     assert f"has lost {1000 - len(sent)} casts to __main__.Closing 'a'" in errors
 
@@ -284,10 +279,11 @@ def interrupt(self, request, name):
     threading.Event().wait()
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
-Mailer.handle_cast, program.EXIT_TIME = interrupt, 1e6
+Mailer.handle_cast = interrupt
 gen_server.cast(alone(Mailer), 1)
 """
     _, errors = run(source, is_quiet=False)
+    assert "KeyboardInterrupt" in errors
     assert "has lost a cast that __main__.Mailer 'a' has not finished" in errors
 
 
