@@ -54,15 +54,6 @@ WARNINGS: dict[str, Kind] = {
             "after the start. If it is meant to end there, stop it before you return."
         ),
     ),
-    "skipped_terminate": Kind(
-        loggers=("otpy.gen_server", "otpy.gen_statem"),
-        quote="is shut down without running its terminate",
-        cause=(
-            "A server has a `terminate`, but its supervisor has stopped it without running that "
-            "callback. This record has the level `INFO`."
-        ),
-        remedy="To run the callback, give the class the option `terminate_on_shutdown=True`.",
-    ),
     "stray_asyncio_task": Kind(
         loggers=("otpy.gen_server",),
         quote="which it created with asyncio, is still running",

@@ -244,10 +244,9 @@ class GenStatem(CallbackModule, Generic[S, D]):
         raise NotImplementedError(f"{type(self).__name__} has no handle_event")
 
     def terminate(self, reason: Any, state: S, data: D, /) -> Awaitable[None] | None:
-        """Clean up after ``Stop`` or an exception.
+        """Clean up after ``Stop`` or an exception, or when the supervisor stops the machine.
 
-        When the supervisor stops the machine, this runs only if the class has
-        ``terminate_on_shutdown=True``, or if the machine traps exits.
+        The rules of ``GenServer.terminate`` apply.
 
         It may be an ``async def`` if another callback is one.
         """
