@@ -29,7 +29,7 @@ _END = (object(),)  # follows the items of each container, so that a change of l
 _ABSENT = object()
 
 
-class Change(NamedTuple):
+class Difference(NamedTuple):
     """Changed data in the attribute ``name``: in ``container``, or else by an assignment."""
 
     name: str
@@ -119,24 +119,24 @@ class Picture:
         except RuntimeError:  # another thread is resizing a container
             return False
 
-    def changes(self, state: object = None) -> list[Change]:
+    def changes(self, state: object = None) -> list[Difference]:
         """Return where the data differs now. An attribute may be set to ``state`` itself."""
         now = self._watched_attributes()
         is_alias = type_of(state) not in PLAIN
         found = [
-            Change(name)
+            Difference(name)
             for name in self.attributes | now
             if not (is_alias and now.get(name) is state)
             and _differs(self.attributes.get(name), now.get(name))
         ]
         found += [
-            Change(name, value)
+            Difference(name, value)
             for name, value, entries in self.containers.values()
             if _has_changed(value, entries)
         ]
-        return found + [Change(name, x) for name, x, length in self.large if len(x) != length]
+        return found + [Difference(name, x) for name, x, length in self.large if len(x) != length]
 
-    def undo(self, change: Change) -> None:
+    def undo(self, change: Difference) -> None:
         """Put back what was there. Of a large container, only additions can be taken back."""
         name, container = change
         if container is None and name in self.attributes:

@@ -30,7 +30,7 @@ from otpy.horde._key.contents import (
     kind_of,
     package_of,
 )
-from otpy.horde._key.picture import Change, Picture
+from otpy.horde._key.picture import Difference, Picture
 from otpy.horde._key.saving import LOG
 from otpy.runtime.node import Node
 from otpy.runtime.signatures import annotations
@@ -308,7 +308,7 @@ class DataGuard:
         self.state = None
         return found
 
-    def _is_lost(self, change: Change, picture: Picture, state: object) -> bool:
+    def _is_lost(self, change: Difference, picture: Picture, state: object) -> bool:
         """Return whether a change on ``self`` is lost; otherwise stop watching its attribute."""
         name, container = change
         if name in self.exempt or name in self.aliases:
