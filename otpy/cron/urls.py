@@ -17,10 +17,10 @@ from otpy._stores.postgres import CONNINFO, is_postgres_url
 from otpy._stores.redis import is_redis_url
 from otpy._system import clocks
 from otpy._system.dates import datetime
+from otpy.cron._simulated import twins_of
 from otpy.cron.database import Database, Transaction
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned
-from otpy.cron.simulated import twins_of
 from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.runtime._current import THREAD
 from otpy.runtime.framework import JOINED

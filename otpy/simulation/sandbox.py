@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy.runtime._current import THREAD, current_or_none
 from otpy.runtime.marks import may_use_files, runs_processes
-from otpy.simulation.real_dates import RealDates
+from otpy.simulation._real_dates import RealDates
 from otpy.terms.errors import NotSimulated
 from otpy.terms.texts import shown
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from otpy.distribution.codec._carried import Carried
 from otpy.distribution.codec._conversions import described_type, made_type
-from otpy.distribution.codec.missing import Unread
+from otpy.distribution.codec._missing import Unread
 from otpy.runtime.logger import logger
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of

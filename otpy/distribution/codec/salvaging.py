@@ -4,9 +4,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from otpy.distribution.codec._missing import Missing
 from otpy.distribution.codec.format import PID, REF, ROWS, DecodeError, read
 from otpy.distribution.codec.matching import plan_for
-from otpy.distribution.codec.missing import Missing
 from otpy.distribution.codec.unpacking import Unpacking, missing_in
 from otpy.runtime._current import ends_caller
 from otpy.terms.gaps import filled

@@ -15,6 +15,7 @@ from typing import Any
 
 from otpy.distribution.codec import format as tags
 from otpy.distribution.codec._attributes import TYPES
+from otpy.distribution.codec._missing import Missing, Unread
 from otpy.distribution.codec.arrays import made_array
 from otpy.distribution.codec.class_code import runs_code
 from otpy.distribution.codec.format import (
@@ -29,7 +30,6 @@ from otpy.distribution.codec.format import (
 )
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.matching import Plan, plan_for
-from otpy.distribution.codec.missing import Missing, Unread
 from otpy.distribution.codec.naming import (
     LateModule,
     loaded,
