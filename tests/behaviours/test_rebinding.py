@@ -30,9 +30,9 @@ from otpy import (
     process,
     sys,
 )
-from otpy.behaviours import _bytecode
 from otpy.behaviours._callback_module import instance_of
 from otpy.gen_server import request
+from tests.helpers import programs
 
 WAIT = 60
 LOST = "assigns to its parameter 'n'"
@@ -462,6 +462,21 @@ def test_a_durable_server_saves_nothing_of_a_refused_request(
             continue
 
 
-def test_nothing_is_refused_on_an_unknown_python(node, monkeypatch):
-    monkeypatch.setattr(_bytecode, "IS_KNOWN_PYTHON", False)
-    assert replies(with_request("n = n + x\nreturn n"), 0, 1, 1) == [1, 1]
+ON_ANOTHER_PYTHON = """
+import sys
+sys.implementation.name = "another"
+from otpy import GenServer, gen_server
+
+class Counter(GenServer):
+    @gen_server.request
+    def go(self, n):
+        n = n + 1
+        return n
+
+Counter.go()
+print(gen_server.call(gen_server.start(Counter, 0), Counter.go(), 60))
+"""
+
+
+def test_nothing_is_refused_on_an_unknown_python():
+    assert programs.run([programs.PYTHON, "-c", ON_ANOTHER_PYTHON]).stdout == "1\n"
