@@ -191,7 +191,7 @@ class GenStage(GenServer[S], Generic[S]):
 
     @classmethod
     def _otpy_saves_failed(cls) -> bool:
-        return cls.handle_failed is not GenStage.handle_failed
+        return cls.handle_failed is not GenStage[Any].handle_failed
 
     def init(self, arg: Any, /) -> Any:
         """Return the stage's role: ``Producer``, ``Consumer`` or ``ProducerConsumer``."""
