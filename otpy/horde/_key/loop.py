@@ -254,7 +254,7 @@ class KeyLoop(ChildLoop):
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
         result = call_method(self, request, from_, state)
         if type(result) is Reply and type(result.reply) in PLAIN:
-            return result
+            return result  # pyright: ignore[reportUnknownVariableType]
         return self._finish_handler(from_, result)
 
     def _run_handler(

@@ -354,8 +354,7 @@ class Machine(Generic[S]):
       only after a second without commands.
     - Any change in a release that also removes a class or field of the state, or renames one
       without ``@formerly``.
-    - Any change if the digest is missing, as it may be after a power cut, or if otpy 0.9 wrote the
-      log.
+    - Any change if the digest is missing, as it may be after a power cut.
 
     Followers apply commands a little later than the leader, so the last ones may be in the digest
     of the old leader only. If the others restart and answer new commands while that member is away,
