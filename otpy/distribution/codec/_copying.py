@@ -29,9 +29,15 @@ from otpy.terms.values import type_of
 _IMMUTABLE = PLAIN | {Pid, Ref, object} | (OWN_TYPES - {*SEQUENCES, *MAPPINGS, bytearray})
 
 
+def needs_no_copy(value: Any) -> bool:
+    """Return True for a scalar, or a tuple of scalars. Other constants need a closer look."""
+    kind = type_of(value)
+    return kind in _IMMUTABLE or (kind is tuple and _IMMUTABLE.issuperset(map(type_of, value)))
+
+
 def copied(value: Any, module: str) -> Any:
     """Return a copy, or the value itself if a part cannot be copied. ``module`` names constants."""
-    if type_of(value) in _IMMUTABLE:
+    if needs_no_copy(value):
         return value
     return _Copying([sys.modules.get(module)]).copy_if_possible(value)
 

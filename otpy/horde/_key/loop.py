@@ -28,6 +28,7 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._ticker import Ticker
 from otpy.behaviours.results import UNSET, Ignore, Ok, Reply, Stop
 from otpy.distribution.codec import PLAIN, DecodeError, decode, decode_exact, encode_stored
+from otpy.distribution.codec._copying import needs_no_copy
 from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key._machines.life import Ending, Life
@@ -278,7 +279,7 @@ class KeyLoop(ChildLoop):
     def _take_reply(self, from_: From, result: Any) -> Any:
         """Return the result of a call's handler, with a copy of its reply."""
         has_reply = issubclass(type_of(result), (Reply, Stop)) and result.reply is not UNSET
-        if not has_reply or type(result.reply) in PLAIN:
+        if not has_reply or needs_no_copy(result.reply):
             return result
         return replace(result, reply=self._copy_for(from_, result.reply))
 

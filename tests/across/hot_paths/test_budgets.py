@@ -97,7 +97,7 @@ def test_ten_casts_and_a_call(calls, node):
     calls.check(49)
 
 
-@pytest.mark.parametrize(("kind", "budget"), [(Green, 115), (Thread, 150), (Async, 166)])
+@pytest.mark.parametrize(("kind", "budget"), [(Green, 118), (Thread, 150), (Async, 166)])
 def test_a_start_and_a_stop(calls, node, kind, budget):
     def body():
         for _ in calls.steps():

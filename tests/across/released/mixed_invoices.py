@@ -17,10 +17,11 @@ class Invoice:
     paid = False
 
 
-def paid_invoice():
+def paid_invoice(with_cycle=True):
     invoice = Invoice([Invoice([])])
     invoice.paid, invoice.scan, invoice.error = True, Path("1.png"), KeyError("late")
-    invoice.lines[0].parent = invoice
+    if with_cycle:  # which can be stored, but not sent
+        invoice.lines[0].parent = invoice
     return invoice
 
 
@@ -37,7 +38,7 @@ def decoded_invoices(data, function):
 
 
 def is_paid_after_echo(other):
-    return erpc.call(other, same, paid_invoice(), timeout=30).paid
+    return erpc.call(other, same, paid_invoice(with_cycle=False), timeout=30).paid
 
 
 def fetched_error(other):

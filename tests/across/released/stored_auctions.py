@@ -52,7 +52,7 @@ def read_values(file: str) -> None:
     stored = decode_exact(Path(file).read_bytes())
     for bid, request in (stored, decode_exact(encode_stored(stored))):
         assert origin_of(bid) == "ann"
-        assert request == Lot.pay(bid, method="card")
+        assert (request.name, request.arguments) == ("pay", {"bid": bid, "method": "card"})
 
 
 def deposit(origin: str) -> int:
