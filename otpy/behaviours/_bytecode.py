@@ -124,6 +124,14 @@ class Flow:
             if variable in (stored := _stored_names(self.instructions[offset]))
         }
 
+    def call_at(self, offset: int) -> tuple[Value, list[Value]]:
+        """Return what an instruction calls, and the arguments."""
+        callee, other, *arguments = self.stacks[offset][self._depth_after(offset) - 1 :]
+        return callee | other, arguments
+
+    def _depth_after(self, offset: int) -> int:
+        return len(self.stacks[self.following[offset]])
+
     def reachable(self, start: int, avoiding: Collection[int] = ()) -> set[int]:
         """Return the instructions that can run from ``start`` on, without passing certain ones."""
         found, pending = {start}, [start]
@@ -172,6 +180,8 @@ class Flow:
             stack.append(NULL)
         elif name == "COPY":
             stack.append(stack[-arg])
+        elif name == "UNPACK_SEQUENCE":
+            stack.pop()
         elif name == "SWAP":
             stack[-1], stack[-arg] = stack[-arg], stack[-1]
         elif name in ("LOAD_ATTR", "LOAD_METHOD"):

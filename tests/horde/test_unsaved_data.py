@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import timedelta
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, wraps
 from types import SimpleNamespace
 from typing import ClassVar, NamedTuple
 
@@ -369,6 +369,105 @@ def test_a_change_of_the_class_reaches_no_call_that_runs_beside_it(carts, held):
     assert call(Cart.look(), key="bob") == ([], [], [])
     with pytest.raises(OtpyError, match=r"Cart\.notes"):
         finish()
+
+
+GATES = []
+
+
+def audited(method):
+    @wraps(method)
+    def wrapper(self, items):
+        self.prices["audit"] = 0
+        return method(self, items)
+
+    return wrapper
+
+
+def discount(prices):
+    prices["tea"] = 0
+
+
+class Priced(GenServer):
+    prices = {"tea": 1}
+    shelves = [{"tea": 1}]
+    rate = 1
+
+    def init(self, key):
+        self.alias = self.prices if key == "alias" else None
+        return Ok([])
+
+    @gen_server.request
+    def add(self, items):
+        GATES.pop().wait()
+        items.append(sum(self.price_of(one) for one in sorted(self.prices)) * self.rate)
+        return items
+
+    def price_of(self, item):
+        return self.prices.get(item) or Priced.prices[item]
+
+    @gen_server.request
+    def assign(self, items):
+        type(self).rate += 1
+
+    @gen_server.request
+    def store(self, items):
+        prices = self.prices
+        prices["tea"] = 0
+
+    @gen_server.request
+    def use_method(self, items):
+        Priced.prices.update(tea=0)
+
+    @gen_server.request
+    def use_helper(self, items):
+        discount(self.prices)
+
+    @gen_server.request
+    def use_getter(self, items):
+        self.table().clear()
+
+    def table(self):
+        return self.prices
+
+    @gen_server.request
+    def use_loop(self, items):
+        for table in (self.prices,):
+            table.clear()
+
+    @gen_server.request
+    def go_deep(self, items):
+        for shelf in self.shelves:
+            shelf["tea"] = 0
+
+    @gen_server.request
+    def use_alias(self, items):
+        self.alias["tea"] = 0
+
+    @gen_server.request
+    @audited
+    def use_decorator(self, items):
+        pass
+
+
+def test_what_other_code_changes_on_the_class_during_a_call_stays(carts, monkeypatch):
+    monkeypatch.setattr(Priced, "prices", {"tea": 1})
+    monkeypatch.setattr(Priced, "shelves", [{"tea": 1}])
+    GATES.append(gate := Gate())
+    with ThreadPoolExecutor(1) as pool:
+        future = pool.submit(call, Priced.add(), Priced)
+        assert gate.reached.wait(PATIENT)
+        Priced.prices["tea"] = Priced.shelves[0]["tea"] = 2
+        monkeypatch.setattr(Priced, "rate", 3)
+        gate.opened.set()
+        assert future.result(PATIENT) == [6]
+    assert (Priced.prices, Priced.shelves, Priced.rate) == ({"tea": 2}, [{"tea": 2}], 3)
+
+
+@pytest.mark.parametrize("method", sorted(Priced._otpy_methods.keys() - {"add"}))
+def test_a_call_that_changes_the_class_is_not_taken_for_a_reader(carts, method):
+    with pytest.raises(OtpyError, match=rf"Priced\.\w+ has changed in {method}"):
+        call(getattr(Priced, method)(), Priced, "alias" if method == "use_alias" else "ann")
+    assert (Priced.prices, Priced.shelves, Priced.rate) == ({"tea": 1}, [{"tea": 1}], 1)
 
 
 class Registering(Cart):

@@ -54,24 +54,31 @@ def definitions(cls: type, names: Iterable[str]) -> list[FunctionType]:
     return [one for one in found if one is not None]
 
 
-def _codes(code: CodeType) -> Iterator[CodeType]:
+def codes_in(code: CodeType) -> Iterator[CodeType]:
+    """Yield a function's code, and that of its inner functions and comprehensions."""
     yield code
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _codes(constant)
+            yield from codes_in(constant)
+
+
+def _names_of(function: FunctionType) -> set[str]:
+    return {name for code in codes_in(function.__code__) for name in code.co_names}
+
+
+def functions_reached(cls: type, callbacks: Iterable[str]) -> list[FunctionType]:
+    """Return the functions of some callbacks, and of the helpers that they name."""
+    functions = definitions(cls, callbacks)
+    for function in functions:  # the list grows meanwhile
+        others = (function_of(one.value) for one in references(function, cls))
+        helpers = [one for one in others if one and is_of_program(str(one.__module__), cls)]
+        functions += {*definitions(cls, _names_of(function)), *helpers}.difference(functions)
+    return functions
 
 
 def names_in(cls: type, callbacks: Iterable[str]) -> frozenset[str]:
     """Return the attributes and global variables that some callbacks and their helpers name."""
-    found = set[str]()
-    functions = definitions(cls, callbacks)
-    for function in functions:  # the list grows meanwhile
-        names = {name for code in _codes(function.__code__) for name in code.co_names}
-        others = (function_of(one.value) for one in references(function, cls))
-        helpers = [one for one in others if one and is_of_program(str(one.__module__), cls)]
-        functions += {*definitions(cls, names), *helpers}.difference(functions)
-        found |= names
-    return frozenset(found)
+    return frozenset[str]().union(*map(_names_of, functions_reached(cls, callbacks)))
 
 
 def _variables_loaded(instruction: dis.Instruction) -> tuple[str, ...]:
@@ -95,7 +102,7 @@ def references(function: FunctionType, cls: type | None) -> Iterator[Reference]:
         variables[own.co_varnames[0]] = cls
     returns = [x.positions for x in dis.get_instructions(own) if x.opname == "RETURN_VALUE"]
     spans = [range(x.lineno, (x.end_lineno or x.lineno) + 1) for x in returns if x and x.lineno]
-    for code in _codes(own):
+    for code in codes_in(own):
         value: Any = None
         module = ""
         for one in dis.get_instructions(code):

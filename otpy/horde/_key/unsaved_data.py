@@ -6,7 +6,7 @@ state. Each has a ``Picture``, which is brought up to date before a callback and
 A change on ``self`` ends with the process, so refusing a call needs only a restart. A class
 outlives the process and is shared by all servers, so a change there is undone. Callbacks of several
 servers may run at once, and any of them may have made or seen that change. All of them are
-therefore told of it.
+therefore told of it. If none of them can have made the change, it stays (``writes.py``).
 """
 
 import sys
@@ -32,6 +32,7 @@ from otpy.horde._key.contents import (
 )
 from otpy.horde._key.picture import Difference, Picture
 from otpy.horde._key.saving import LOG
+from otpy.horde._key.writes import only_reads
 from otpy.runtime.node import Node
 from otpy.runtime.signatures import annotations
 from otpy.terms.plain import class_name
@@ -51,8 +52,8 @@ ON_SELF = (
 )
 ON_CLASS = (
     "All servers of the node share that attribute, so the change is undone. Make it a field of the "
-    "state, as in `{0}: list = field(default_factory=list)`. If it is meant to be shared, "
-    "annotate it with ClassVar"
+    "state; for a list, write `field(default_factory=list)`. If it is meant to be shared, annotate "
+    "it with ClassVar"
 )
 
 
@@ -120,7 +121,8 @@ class ClassWatch:
         # Take the next picture first, so that it cannot hide a change that is made meanwhile.
         following = self._new_picture(self.picture.limit)
         changes = self.picture.changes()
-        names = {change.name for change in changes}
+        suspects = self.running.copy()
+        names = {x.name for x in changes if any(one.may_have_made(x, self) for one in suspects)}
         self.exempt |= {name for name in names if server_class.may_change(self.cls, name)}
         names -= self.exempt
         for other in self.excused.copy().values():
@@ -291,14 +293,12 @@ class DataGuard:
         callback, picture = self.callback, self.picture
         if callback is None or picture is None:
             return []
-        self.callback = None
         found: list[Unsaved] = []
         for watch in self.watches:
             if (names := watch.end(self, state)) and self.server_class.uses(watch.cls, state):
                 owner = class_name(watch.cls)
-                found += [
-                    Unsaved(f"{owner}.{name}", callback, ON_CLASS.format(name)) for name in names
-                ]
+                found += [Unsaved(f"{owner}.{name}", callback, ON_CLASS) for name in names]
+        self.callback = None
         if not picture.is_current():
             names = [x.name for x in picture.changes(state) if self._is_lost(x, picture, state)]
             found += [Unsaved(f"self.{name}", callback, ON_SELF.format(name)) for name in names]
@@ -307,6 +307,17 @@ class DataGuard:
             self.server_class.compared[callback] = 0  # a retry must not get a less thorough check
         self.state = None
         return found
+
+    def may_have_made(self, change: Difference, watch: ClassWatch) -> bool:
+        """Return whether the running callback may have changed a class. Any thread may ask."""
+        callback, state = self.callback, self.state
+        if callback is None or watch.cls not in self.server_class.classes:
+            return True
+        name, container = change
+        if container is not None and id(container) in _parts_of(self.server, state):
+            return True  # the code may know the container under another name
+        is_deep = container is not None and container is not watch.picture.attributes[name]
+        return not only_reads(self.server_class.cls, callback, name, is_deep)
 
     def _is_lost(self, change: Difference, picture: Picture, state: object) -> bool:
         """Return whether a change on ``self`` is lost; otherwise stop watching its attribute."""
