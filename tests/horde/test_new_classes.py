@@ -88,6 +88,7 @@ def with_cart(program):
         ("carts.Basket", ""),
         ("sales.Cart", None),
         ("sales.Cart", "from firm.sales import Cart"),
+        ("sales.Cart", server("Cart")),  # the old file is still there, but nothing imports it
         ("sales.Basket", "TAX = 19"),
     ],
 )
@@ -105,6 +106,15 @@ def test_the_advice_for_a_renamed_or_moved_class_finds_its_state(with_cart, path
         assert with_cart.add(path, "jam") == ["tea", "jam"]
     with release(""):  # somebody has tidied the line away
         assert with_cart.refused(path)[0] == line
+
+
+@only("sqlite")
+def test_two_loaded_classes_may_have_one_name(with_cart):
+    with with_cart.release(carts=server("Cart"), sales=server("Cart")):
+        with_cart.cls("carts.Cart")
+        assert with_cart.add("sales.Cart", "jam") == ["jam"]
+    with with_cart.release(carts=server("Cart"), sales=server("Cart")):
+        assert with_cart.add("sales.Cart", "ham", key="bob") == ["ham"]
 
 
 @only("sqlite")

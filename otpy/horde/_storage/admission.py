@@ -5,7 +5,8 @@ A server without a row starts with a new state. That is refused, before anything
 1. A twin of its key has a row (``twins.py``).
 2. The rows of its class name belong to another script (``row_names.py``).
 3. The horde has never *admitted* its class, while a class that this node cannot import has rows.
-   The class may be that one under a new name.
+   The class may be that one under a new name. A class of the same name in another module must
+   even be loaded, because a deploy may leave the old file of a moved class behind.
 
 A class is admitted if it has rows or a note (``class_notes.py``), and its first server writes the
 note. A rollback therefore works, although it leaves rows without a class behind. A class is also
@@ -98,18 +99,25 @@ class RowAdmission:
         if not notes.keys().isdisjoint(names.names):
             return []
 
-        def may_be_former(name: str) -> bool:
+        def may_be_former(name: str, row: Columns) -> bool:
             is_neighbour = not set(notes.get(name, ())).isdisjoint(names.names)
+            if not _has_qualname(cls, name):
+                return not (is_neighbour or names.is_pinned) and self._is_missing(row)
             # A class that has kept its name has probably moved. It may have had a copy in both
             # modules for a while, and ``@formerly("Cart")`` would pin it by mistake.
-            return _has_qualname(cls, name) or not (is_neighbour or names.is_pinned)
+            if is_neighbour or is_of_script(name):
+                return self._is_missing(row)
+            return not self._is_loaded(row)
 
-        missing = [x for x, row in samples.items() if may_be_former(x) and self._is_missing(row)]
+        missing = [name for name, row in samples.items() if may_be_former(name, row)]
         return sorted(missing, key=lambda name: (not _has_qualname(cls, name), name))
+
+    def _is_loaded(self, row: Columns) -> bool:
+        return (cls := row.owner(self.names)) is not None and issubclass(cls, GenServer)
 
     def _is_missing(self, row: Columns) -> bool:
         """Return whether the class of a row is neither loaded nor in a file of the program."""
-        if (cls := row.owner(self.names)) is not None and issubclass(cls, GenServer):
+        if self._is_loaded(row):
             return False
         module, _, qualname = row.name().partition(":")
         if is_of_script(row.name()):
@@ -236,7 +244,7 @@ def _new_class_refusal(cls: type, present: str, missing: list[str]) -> str:
     suggested = [x for x in missing if _has_qualname(cls, x) == has_moved][:MAX_SUGGESTED]
     lines = " or ".join(declaration(cls, one) for one in suggested)
     if has_moved:
-        otherwise = "If it is another class, rename it, or use a horde with another name"
+        otherwise = "If it is another class, import both, or use a horde with another name"
     else:
         otherwise = f"If it is a new class, write {declaration(cls, present)} there instead"
     return (
