@@ -8,8 +8,16 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
-from otpy.behaviours._bytecode import IS_KNOWN_PYTHON, Called, Path, definition, names_of
-from otpy.behaviours._methods import GENERATOR, OK
+from otpy.behaviours._bytecode import (
+    IS_KNOWN_PYTHON,
+    Called,
+    Flow,
+    Path,
+    definition,
+    looked_up,
+    names_of,
+)
+from otpy.behaviours._methods import GENERATOR, OK, POP_TOP
 from otpy.behaviours._outcomes import Outcome, Outcomes, is_of_otpy
 from otpy.behaviours._rebinding import Doubt, Slot
 from otpy.behaviours.results import Ok
@@ -20,6 +28,7 @@ MAX_DECORATORS = 20  # decorators to unwrap at most, because ``__wrapped__`` may
 YIELDS = 0x20 | 0x200  # the flags of a generator's code, and of an async generator's
 AWAITABLE = 0x100  # the flag that ``types.coroutine`` gives a generator
 STATE_FIRST = ("self", "state")  # the parameters of a request method, and of ``handle_alarm``
+RESULTS = ("Reply", "NoReply", "Stop", "Emit", "NextState", "KeepState", "RepeatState")
 STATE_FUNCTION = ("self", "event_type", "content", "data")
 
 
@@ -53,6 +62,8 @@ def checked_callbacks(cls: Any) -> Checked:
         # Any other method of a state machine may be a helper, and not the function of a state.
         if expected:
             _check_results(cls, name, layers[0])
+            for layer in layers:
+                _check_unused_results(cls, name, layer)
             for doubt in found:
                 if complaint := doubt.complaint():
                     raise BadArgument(complaint)
@@ -120,7 +131,7 @@ def _check_order(cls: type, name: str, expected: tuple[str, ...]) -> None:
     if "state" in moved or len(moved) > 1:
         raise BadArgument(
             f"{cls.__qualname__}.{name}({', '.join(given)}) has swapped its parameters; write "
-            f"{name}({', '.join(expected)})"
+            f"{name}({', '.join(expected)}). If the order is right, rename the parameters"
         )
 
 
@@ -141,6 +152,28 @@ def _check_results(cls: Any, name: str, function: FunctionType) -> None:
             raise BadArgument(f"{title} {OK if is_request else why.format('new_state')}")
 
 
+def _check_unused_results(cls: Any, name: str, function: FunctionType) -> None:
+    """Refuse a callback that builds a result such as ``Reply``, and lacks the ``return``."""
+    code = function.__code__
+    if POP_TOP is None or POP_TOP not in code.co_code[::2] or {*code.co_names}.isdisjoint(RESULTS):
+        return
+    flow = Flow(code)
+    names = names_of(function)
+    for offset, stack in flow.stacks.items():
+        one = flow.instructions[offset]
+        match [*stack[-1]] if one.opcode == POP_TOP else None:
+            case [Path(variable, (*steps, Called()))]:
+                made = looked_up(names, variable, steps)
+                if isinstance(made, type) and is_of_otpy(made) and made.__name__ in RESULTS:
+                    raise BadArgument(
+                        f"{cls.__qualname__}.{name} builds {made.__name__}(...) in line "
+                        f"{one.positions and one.positions.lineno}, and throws it away. Put return "
+                        "before it"
+                    )
+            case _:
+                pass
+
+
 def _example(cls: Any, name: str) -> str:
     has_reply = name == "handle_call" or name in cls._otpy_methods
     return "Reply(answer, {0})" if has_reply else "NoReply({0})"
@@ -159,7 +192,7 @@ def _doubts(
         has_room = depth == 0 or name in cls._otpy_methods
         if count == len(expected) or (has_room and count > len(expected)):
             for slot in slots:
-                if doubt := Doubt.of(f"{cls.__qualname__}.{name}", function, slot, layers[:depth]):
+                if doubt := Doubt.of(cls, name, function, slot, layers[:depth]):
                     yield doubt
 
 

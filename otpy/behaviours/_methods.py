@@ -283,10 +283,11 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
 
     **Mistakes that otpy refuses.** A line such as ``Auction.bid(5)`` that throws the request away
     raises ``TypeError``. A method that assigns to the state's parameter without returning a new
-    state, or that returns ``Ok`` or a generator, raises ``BadArgument`` in the ``class`` statement.
-    If the mistake depends on a helper, a decorator or the type of the state, the start fails or the
-    request crashes the server, and a durable server saves nothing of that request. The checks for a
-    discarded request and for an assignment read bytecode, so they need CPython 3.15 or earlier.
+    state, that builds a ``Reply`` without ``return``, or that returns ``Ok`` or a generator, raises
+    ``BadArgument`` in the ``class`` statement. If the mistake depends on a helper, a decorator or
+    the type of the state, the start fails or the request crashes the server, and a durable server
+    saves nothing of that request. The checks for a discarded value and for an assignment read
+    bytecode, so they need CPython 3.15 or earlier.
 
     **Expected exceptions.** ``raises`` is an exception class, or a tuple of classes. If the method
     raises one of them, the exception is raised in the caller, or logged after a cast. The server

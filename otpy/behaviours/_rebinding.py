@@ -4,6 +4,7 @@ Rules:
 
 - An assignment is fine if the callback itself can afterwards return a new state. On its other
   paths it has then discarded the value on purpose.
+- An assignment of the same object does not count, as in ``state = checked(state)``.
 - An assignment is *lost* if no ``return`` behind it can have a new state. The class is refused.
 - ``+=`` and its like change a list in place, but rebind a number. They count only for a state
   whose type lacks the method, so the start is refused, or else the callback.
@@ -12,14 +13,24 @@ Rules:
   the callback cannot have reached its result without assigning.
 """
 
-import typing
 from collections.abc import Callable, Sequence
 from functools import wraps
 from types import FunctionType
 from typing import Any, NamedTuple
 from weakref import ref
 
-from otpy.behaviours._bytecode import UNKNOWN, Constant, Path, Value, definition, may_assign
+from otpy.behaviours._bytecode import (
+    ANYTHING,
+    CALLS,
+    UNKNOWN,
+    Called,
+    Constant,
+    Flow,
+    Path,
+    Value,
+    definition,
+    may_assign,
+)
 from otpy.behaviours._outcomes import Outcome, Outcomes, replaces
 from otpy.terms.awaitables import is_awaitable, is_coroutine_function
 from otpy.terms.values import same, type_of
@@ -67,9 +78,9 @@ class Rebinding:
     """One function's assignments to the parameter. ``objects`` is as in ``Outcomes``."""
 
     def __init__(
-        self, function: FunctionType, slot: Slot, objects: Sequence[object] | None = None
+        self, cls: type, function: FunctionType, slot: Slot, objects: Sequence[object] | None = None
     ) -> None:
-        self.function, self.slot = function, slot
+        self.cls, self.function, self.slot = cls, function, slot
         own, self.variable = (function.__code__.co_varnames[at] for at in (0, slot.position))
         known = None if objects is None else dict(zip((own, self.variable), objects, strict=True))
         outcomes = Outcomes(function, slot.field, self.variable, known)
@@ -83,14 +94,30 @@ class Rebinding:
         ):
             return  # a comprehension has its own variable of the same name
         for offset, value in sorted(self.flow.assignments(self.variable).items()):
-            if not self._is_cast(outcomes, offset, value):
+            if not self._is_same_object(outcomes, offset, value):
                 self._add(offset)
 
-    def _is_cast(self, outcomes: Outcomes, offset: int, value: Value) -> bool:
-        """Return whether an assignment is ``state = cast(Cart, state)``, which changes nothing."""
-        last_argument = self.flow.stacks.get(self.flow.preceding[offset], [])[-1:]
-        callees = [outcomes.callee(one)[0] if isinstance(one, Path) else None for one in value]
-        return last_argument == [{Path(self.variable)}] and all(x is typing.cast for x in callees)
+    def _is_same_object(self, outcomes: Outcomes, offset: int, value: Value) -> bool:
+        """Return whether a value is the parameter, or comes from a helper that returns that."""
+        parameter = {Path(self.variable)}
+        call = self.flow.instructions[self.flow.preceding[offset]]
+        match [*value]:
+            case [Path(_, (*_, Called(int(count)))) as path] if call.opname in CALLS:
+                arguments = self.flow.call_at(call.offset)[1][:count]
+            case _:
+                return value == parameter
+        helper = outcomes.callee(path)[0]
+        if path.variable == self.function.__code__.co_varnames[0] and len(path.steps) == 2:
+            helper = definition(self.cls.__mro__, path.steps[0])
+            arguments = [ANYTHING, *arguments]
+        if type(helper) is not FunctionType:
+            return False
+        names = helper.__code__.co_varnames
+        results = Flow(helper.__code__, names).returns().values()
+        return any(
+            argument == parameter and all(one == {Path(name)} for one in results)
+            for argument, name in zip(arguments, names, strict=False)
+        )
 
     def _add(self, offset: int) -> None:
         behind = self.flow.reachable(offset).intersection(self.returns)
@@ -154,15 +181,20 @@ class Doubt:
 
     @classmethod
     def of(
-        cls, title: str, function: FunctionType, slot: Slot, outer: Sequence[FunctionType]
+        cls,
+        owner: type,
+        name: str,
+        function: FunctionType,
+        slot: Slot,
+        outer: Sequence[FunctionType],
     ) -> "Doubt | None":
         """Return None if a function is certain to lose no assignment."""
         code = function.__code__
         is_throwaway = not code.co_varnames[slot.position].strip("_")
         if is_throwaway or not may_assign(code, slot.position):
             return None
-        first = Rebinding(function, slot)
-        doubt = cls(title, first, outer) if first.assignments else None
+        first = Rebinding(owner, function, slot)
+        doubt = cls(f"{owner.__qualname__}.{name}", first, outer) if first.assignments else None
         return None if doubt is None or doubt.may_get_state else doubt
 
     def complaint(self, state: object = None) -> str | None:
@@ -179,7 +211,7 @@ class Doubt:
         if replaces(result, self.slot.field):
             return
         if (rebinding := self.with_helpers.get(type_of(state))) is None:
-            rebinding = Rebinding(self.first.function, self.slot, (server, state))
+            rebinding = Rebinding(self.first.cls, self.first.function, self.slot, (server, state))
             self.with_helpers[type_of(state)] = rebinding
         if lost := rebinding.lost_in(state, result, self.is_own_result):
             raise TypeError(rebinding.complaint(self.title, lost, state))

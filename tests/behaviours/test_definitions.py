@@ -92,6 +92,22 @@ def test_so_does_such_a_callback():
         type("Cart", (GenServer,), {"handle_cast": lambda self, message, items: Ok([])})
 
 
+def adding(self, total, more):
+    Reply("added", total + more)
+
+
+async def closing(self, total, more):
+    if more:
+        return Reply(total)
+    otpy.Stop("normal")
+
+
+@pytest.mark.parametrize(("method", "result"), [(adding, "Reply"), (closing, "Stop")])
+def test_a_result_without_return_refuses_its_class(method, result):
+    with pytest.raises(BadArgument, match=rf"Cart.go builds {result}.* line \d+.*Put return"):
+        type("Cart", (GenServer,), {"go": request(method)})
+
+
 class Cart(GenServer):
     @request
     def run(self, items, function):

@@ -75,6 +75,11 @@ class Base(GenServer):
     def describe(self, n):
         return f"{n} visits"
 
+    def checked(self, n, limit):
+        if n > limit:
+            raise ValueError(n)
+        return n
+
     def commit_if_small(self, n):
         return Reply(n, n) if n < 2 else "too much"
 
@@ -127,6 +132,10 @@ kinds = pytest.mark.parametrize("kind", ["def", "async def"])
         "for one in x:\n    n = n + one\nreturn {'total': n}",
         "return [n := 5]",
         "n = 5\nx.call(lambda: n)",
+        "n = self.checked(x, n)\nreturn 1",
+        "n = self.describe(n)\nreturn 1",
+        "n = self.checked(n) + 1\nreturn 1",
+        "match x:\n    case int() as n:\n        return 1",
     ],
 )
 def test_a_lost_assignment_refuses_the_class(kind, body):
@@ -191,6 +200,8 @@ def test_and_for_the_callback_of_a_mixin():
             [1, 2, None],
         ),
         ("n = cast(int, n)\nreturn n", [0, 0, 0]),
+        ("n = self.checked(n, limit=x)\nreturn n", [0, 0, 0]),
+        ("match n:\n    case int() as n:\n        return n", [0, 0, 0]),
         ("return [n for n in (n, x)]", [[0, 1]] * 3),
         ("def twice(n):\n    n = 2 * n\n    return n\nreturn twice(x)", [2, 2, 2]),
         ("x = x + n\nreturn x", [1, 1, 1]),
