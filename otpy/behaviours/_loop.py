@@ -302,6 +302,7 @@ class BehaviourLoop:
         "arg",
         "as_child",
         "debug",
+        "has_lost_cast",
         "holds_since",
         "idle_timeout",
         "is_async",
@@ -344,6 +345,7 @@ class BehaviourLoop:
         self.lost_lease: LostLease | None = None
         self.orderly_end: OrderlyEnd | None = None
         self.is_terminating = False
+        self.has_lost_cast = False  # True once the log has named a cast that a stop has cost it
         self.last_kind: type[Any] = object  # the type of the latest item of the mailbox
         self.debug: Debug | None = None
         self.is_async = module._otpy_is_async

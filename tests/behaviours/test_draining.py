@@ -114,6 +114,37 @@ def test_every_supervisor_lets_a_server_handle_its_casts(caplog, start, cls):
     assert warnings_in(caplog) == []
 
 
+class Forwarder(GenServer, name="forwarder"):
+    def handle_cast(self, mailer, state):
+        process.sleep(0.1)
+        gen_server.cast(mailer, 0)
+
+
+@pytest.mark.parametrize("address", [str, process.whereis])
+@pytest.mark.parametrize("children", [[Mailer, Forwarder], [Forwarder, Mailer]])
+def test_casts_to_a_server_that_has_stopped_first_are_logged(caplog, children, address):
+    def cast():
+        for _ in range(5):
+            gen_server.cast("forwarder", address("mailer"))
+
+    seconds_to_stop(supervisor.start_link, children, cast)
+    if children[0] is Mailer:
+        assert (DONE, warnings_in(caplog)) == ([0] * 5, [])
+    else:
+        (warning,) = warnings_in(caplog)
+        assert "Forwarder" in warning
+        assert "list a server before those that cast to it" in warning
+
+
+def test_a_cast_to_nobody_is_not_logged_outside_a_stop(caplog):
+    def cast():
+        gen_server.cast("forwarder", "nobody")
+        process.sleep(1)
+
+    seconds_to_stop(static, Forwarder, cast)
+    assert warnings_in(caplog) == []
+
+
 def test_an_agent_handles_its_casts():
     def start(child):
         tree = static(child)

@@ -1,25 +1,34 @@
-"""The log line about the casts that a supervisor's children had not handled when it stopped them.
+"""The log lines about the casts that are lost when a supervisor stops its children.
 
-A caller gets an error when its server stops, but nobody else would learn of a lost cast. The line
-is not recorded as a loss of the program's stop, so it does not change the exit code.
+A caller gets an error when its server stops, but nobody else would learn of a lost cast. The lines
+are not recorded as losses of the program's stop, so they do not change the exit code.
 """
 
 import logging
 from collections import Counter
 
+from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.runtime._test_program import is_test_program
+from otpy.runtime.limits import described
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import dropped_text
+from otpy.runtime.process_state import Process
 from otpy.runtime.reports import with_report
+from otpy.terms.texts import shown
 
 LOG = logger("otpy.supervisor")
 MAX_NAMED = 5  # kinds of children that one line lists at most
 REMEDY = (
     "A server handles the casts that have arrived before its stop, as far as its shutdown= time "
-    "and the deadline allow. It drops later casts, so list their senders after the server. It also "
-    "drops them in a restart after a crash, so use calls for requests that must not be lost"
+    "and the deadline allow. It drops later casts, so list their senders after the server, and let "
+    "it take its own next step in handle_continue. It also drops them in a restart after a crash, "
+    "so use calls for requests that must not be lost"
+)
+CAST_TO_NOBODY = (
+    "%s is about to stop, and loses its casts to %s, which is not running. Children stop in "
+    "reverse order, so list a server before those that cast to it"
 )
 
 # The specification of each stopped child that has left casts unhandled, and the number of those.
@@ -38,11 +47,24 @@ def report_dropped_casts(supervisor: str, dropped: DroppedCasts) -> None:
         receivers = ", ".join(f"{title} ({count})" for title, count in named)
         receivers += " and others" if len(by_title) > MAX_NAMED else ""
     children = "a child" if len(dropped) == 1 else f"{len(dropped)} children"
-    # Most tests end with casts that nobody needs, and many assert that no warning is logged.
-    level = logging.INFO if is_test_program() else logging.WARNING
     LOG.log(
-        level,
+        _level(),
         f"Supervisor {supervisor} has stopped {children}{dropped_text(total, 'cast')} to "
         f"{receivers}. {REMEDY}",
         extra=with_report({"label": "dropped_casts", "dropped_messages": total}),
     )
+
+
+def note_cast_to_nobody(sender: Process, server: object) -> None:
+    """Log the first cast of a server in a stopping tree that has found no receiver."""
+    loop = sender.server
+    if not isinstance(loop, BehaviourLoop) or loop.is_internal or loop.has_lost_cast:
+        return
+    if sender.node.deadline.is_stopping(sender.pid):
+        loop.has_lost_cast = True
+        LOG.log(_level(), CAST_TO_NOBODY, described(sender), shown(server))
+
+
+def _level() -> int:
+    # Most tests end with casts that nobody needs, and many assert that no warning is logged.
+    return logging.INFO if is_test_program() else logging.WARNING

@@ -291,6 +291,10 @@ class Deadline:
         is_restart = any(one.pid in self._restarting for one in ancestry)
         return TreeTime(limits, is_restart) if limits else None
 
+    def is_stopping(self, pid: Pid) -> bool:
+        """Return whether a stop has begun for a process, or for a supervisor above it."""
+        return self.time_for_tree(list(self._upwards(pid))) is not None
+
     def cleanup_time(self, besides: Container[Process] = ()) -> float:
         """Return the seconds that the running servers may need when they are stopped in turn."""
         procs = list(self._node.procs.values())

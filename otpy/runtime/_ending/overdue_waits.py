@@ -41,8 +41,9 @@ if TYPE_CHECKING:
 LOG = logger("otpy.supervisor")
 CALL_IS_CUT = (
     "%s is stopped in a wait without a timeout, which has had no answer for %.1f s of the stop. "
-    "If it waits there for its next job, ask with gen_server.send_request and return, so that it "
-    "stops at once. If the wait must finish, give it a timeout, and the child a longer shutdown="
+    "If it waits there for its next job, let the queue answer None after a second, and ask again "
+    "in a new callback. If the wait must finish, give it a timeout, and the child a longer "
+    "shutdown="
 )
 WAIT_IS_CUT = (
     "%s is stopped in the middle of a callback, which sleeps or waits for a message beyond the "
