@@ -5,6 +5,7 @@ its possible origins. Whatever it does not understand has the origin ``UNKNOWN``
 draws no conclusion from that origin is never misled.
 """
 
+import builtins
 import sys
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
@@ -278,7 +279,7 @@ def discarded_values(code: CodeType, offset: int) -> Value:
 def names_of(function: FunctionType) -> dict[str, Any]:
     """Return the present values of the names that a function takes from outside."""
     code = function.__code__
-    outside: dict[str, Any] = function.__builtins__ | function.__globals__
+    outside: dict[str, Any] = vars(builtins) | function.__globals__
     own = (*code.co_varnames, *code.co_cellvars, *code.co_freevars)
     found = {name: outside[name] for name in code.co_names if name in outside and name not in own}
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
