@@ -10,7 +10,7 @@ ROWS = Path(__file__).with_name("rows")
 LONG = pytest.mark.long
 # All cases run in memory. Elsewhere they take longer, so the short form has those that differ.
 SHORT = {
-    "sqlite": "admin_lists or saved_tasks",
+    "sqlite": "admin_lists or saved_tasks or twin",
     "postgres": "as_django or defaults or cascade or Numbered or Seat or default_may or alias",
     "mariadb": "as_django or defaults or cascade or Numbered or alias or (converts and Async)",
     "pgbouncer": "as_django or migrated",

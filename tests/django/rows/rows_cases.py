@@ -22,7 +22,7 @@ from samples import models
 from shop.models import ShopOrder
 from shop.orders import Order, shop
 
-from otpy import BadArgument, GenServer, MaybeHandled, Ok, OtpyError, gen_server, horde
+from otpy import BadArgument, GenServer, MaybeHandled, Ok, OtpyError, StartError, gen_server, horde
 from otpy.django import DatabaseStore
 from otpy.testing import eventually
 
@@ -78,6 +78,17 @@ def warnings_in(caplog):
     """Return the warnings of otpy, without those that a busy machine causes."""
     records = [one for one in caplog.records if one.name in ("otpy.horde", "otpy.gen_server")]
     return [one.getMessage() for one in records if one.levelno >= logging.WARNING]
+
+
+# Servers that would look new.
+
+
+@commits
+def test_the_twin_of_a_key_is_refused():
+    put(Plain, 7, cents=500)
+    with pytest.raises(StartError, match="the key 7 has one"):
+        put(Plain, "7", cents=20)
+    assert horde.stored_keys("shop", Plain) == [(Plain, 7)]
 
 
 # Values.
