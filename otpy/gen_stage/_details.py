@@ -116,7 +116,7 @@ def _next(loop: ProducingLoop) -> tuple[Any, str]:
         return None, "holds demand back"
     if dispatcher is not None and dispatcher.wanted() <= 0:
         subscribers = [one for one in dispatcher.subscribers.values() if not one.closed]
-        if blocking := dispatcher.blocking():
+        if blocking := dispatcher.full_partitions():
             subscribers = [one for one in subscribers if one.place in blocking]
             if not subscribers:
                 return None, f"has no consumer for the partition {shown(blocking[0])}"

@@ -61,16 +61,14 @@ def test_it_fills_and_repairs_the_table_without_touching_a_key(shop, db, monkeyp
 
 
 @only("sqlite")
-def test_it_fills_the_column_that_an_older_function_has_left_stale(shop):
-    known = ["status", "coupon"]
+def test_it_fills_the_column_that_an_older_function_has_left_out(shop):
+    known = ["status"]
     shop.keep_things_in(ORDERS, lambda state: {name: state[name] for name in known})
-    update("a", Thing, status="new", coupon="first")
-    known.remove("coupon")
-    update("a", Thing, status="paid", coupon="second")
-    assert shop.row("a", "status, coupon") == ("paid", "first")
+    update("a", Thing, status="paid", coupon="TEN")
+    assert shop.row("a", "status, coupon") == ("paid", None)
     known.append("coupon")
     refresh(Thing)
-    assert shop.row("a", "status, coupon") == ("paid", "second")
+    assert shop.row("a", "status, coupon") == ("paid", "TEN")
 
 
 def test_a_save_or_deletion_after_the_read_of_a_state_wins(shop, db):

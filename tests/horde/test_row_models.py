@@ -255,7 +255,7 @@ def test_a_table_by_name_takes_plain_values(empty_shop, db):
     assert "convert the value in the function" in refusal(2, Thing, c=Decimal(1))
     assert "misspelt" in refusal(3, Thing, misspelt=1)
     assert "is not a valid name" in refusal(4, Thing, **{'a"b': 1})
-    assert "does not fit its columns (id: int)" in refusal("1", Thing, e=1)
+    assert "does not fit its columns (id: int)" in refusal("5", Thing, e=1)
 
 
 # Keys.
@@ -264,7 +264,7 @@ def test_a_table_by_name_takes_plain_values(empty_shop, db):
 def test_similar_keys_never_share_a_row(shop, db):
     for cents, key in enumerate(["007", "7", "ann", "", "%s :id ';\\"], 1):
         update(key, cents=cents)
-    assert "does not fit its columns (number: str)" in refusal(7, cents=9)
+    assert "does not fit its columns (number: str)" in refusal(8, cents=9)
     for key in ("Ann", "ann "):
         if db.kind in ("mariadb", "mysql"):  # the column's collation takes them for duplicates
             assert "Duplicate" in refusal(key, cents=9)

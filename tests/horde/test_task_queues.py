@@ -357,9 +357,9 @@ def test_the_newest_alarm_does_not_wait_until_a_backlog_is_read(workshop, monkey
     load = Table.load
     read = []
 
-    def noting(table, identities):
+    def noting(table, identities, *more):
         read.extend(identities)
-        return load(table, identities)
+        return load(table, identities, *more)
 
     monkeypatch.setattr(Table, "load", noting)
     after_a_weekend(s)

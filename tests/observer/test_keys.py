@@ -2,10 +2,12 @@
 
 from contextlib import suppress
 from datetime import UTC, datetime
+from unittest import mock
 
 from tenacity import stop_after_attempt
 
 from otpy import GenServer, MaybeHandled, Reply, horde
+from otpy.horde._storage import admission
 
 
 class Room(GenServer, green=True):
@@ -37,7 +39,8 @@ class Trial(GenServer, green=True):
 
 def fill():
     horde.call("trials", (Trial, 7), "running")
-    horde.call("trials", (Trial, "7"), "<b>idle</b>")
+    with mock.patch.object(admission, "twins_of", return_value=()):  # as otpy 0.9 has saved it
+        horde.call("trials", (Trial, "7"), "<b>idle</b>")
     horde.stop("trials", (Trial, "7"))
     for _ in range(4):
         with suppress(MaybeHandled):

@@ -3,6 +3,7 @@
 import contextvars
 import decimal
 import enum
+import functools
 import logging
 import os
 import threading
@@ -36,8 +37,12 @@ class Plain:
 class Guarded:
     held: object
 
+    @functools.cached_property
+    def lock(self):
+        return threading.Lock()
+
     def __post_init__(self):
-        self.lock = threading.Lock()
+        self.lock.locked()  # creates the lock, which a copy leaves out
 
 
 @dataclass

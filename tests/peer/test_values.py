@@ -56,11 +56,16 @@ def test_values_arrive_equal_and_with_their_classes(server):
         assert (back, type(back)) == (value, type(value))
 
 
-def test_a_lock_is_left_behind_and_the_other_attributes_arrive(server):
-    for value in (Guarded(1), copied.TooLow(1, best=2)):
-        value.lock, value.model, value.inner = threading.Lock(), Plain(1), Guarded(2)
-        back = ask(server, same, value)
-        assert (back.model, back.inner, hasattr(back, "lock")) == (Plain(1), Guarded(2), False)
+def test_an_attribute_that_cannot_travel_is_refused_except_in_an_exception(server):
+    value, error = Guarded(1), copied.TooLow(1, best=2)
+    for one in (value, error):
+        one.model, one.inner = Plain(1), Guarded(2)
+    error.mutex = threading.Lock()
+    for back in ask(server, same, (value, error)):
+        assert (back.model, back.inner, hasattr(back, "mutex")) == (Plain(1), Guarded(2), False)
+    value.mutex = threading.Lock()
+    with pytest.raises(NotSendable, match=r"\.mutex.*cached_property"):
+        ask(server, same, value)
 
 
 def test_shared_objects_and_circles_are_kept(server):

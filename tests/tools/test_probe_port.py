@@ -1,7 +1,7 @@
 """The port of ``otpy run --ops`` answers whatever other clients do, and they cost it little."""
 
 import contextlib
-import select
+import selectors
 import socket
 import struct
 import threading
@@ -38,7 +38,10 @@ def ask(client, request):
 
 
 def closed(clients):
-    return select.select(clients, [], [], 0)[0]
+    with selectors.DefaultSelector() as selector:  # ``select`` fails with many open files
+        for client in clients:
+            selector.register(client, selectors.EVENT_READ)
+        return selector.select(0)
 
 
 @pytest.mark.parametrize(("method", "body"), [(b"GET", b"xx"), (b"OPTIONS", b"xx"), (b"HEAD", b"")])

@@ -136,7 +136,7 @@ class World:
         self.ask("note", list(entry))
 
 
-class Worker(GenServer[Any]):
+class Worker(GenServer[Any], terminate_on_shutdown=False):
     """A child that starts and stops as its node says."""
 
     def init(self, arg: Any) -> Any:

@@ -15,7 +15,7 @@ import msgspec
 from otpy import ra
 
 # Classes that are values although they have no fields.
-PLAIN = "Atom BroadcastDispatcher DemandDispatcher Dns Gossip PartitionDispatcher RequestIds Static"
+PLAIN = "Atom Dns Gossip RequestIds Static"
 # The release itself cannot pickle and load these.
 NEVER_PICKLED = ("Memory", "Producer", "ProducerConsumer", "SimulationFailed", "StoreElection")
 WITHOUT_INSTANCES = ("Command",)  # it inherits the fields of ``Task``, but cannot be called
@@ -28,7 +28,6 @@ ARGUMENTS = {
     "Entry": {"expression": "* * * * *", "job": "job"},
     "KubernetesLease": {"namespace": "shop", "server": "https://127.0.0.1", "token": "token"},
     "MySQL": {"url": "mysql://shop@127.0.0.1/shop"},
-    "PartitionDispatcher": {"partitions": 2},
     "Redis": {"url": "redis://127.0.0.1"},
     "Static": {"nodes": ["a@host:9100"]},
 }

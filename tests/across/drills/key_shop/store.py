@@ -17,8 +17,8 @@ SAVE = """
 
 
 def children():
-    store, takeover = os.environ.get("STORE"), float(os.environ["TAKEOVER"])
-    return [horde.child_spec(name="carts", store=store, takeover_after=takeover)]
+    store = {"store": os.environ["STORE"]} if "STORE" in os.environ else {}
+    return [horde.child_spec(name="carts", takeover_after=float(os.environ["TAKEOVER"]), **store)]
 
 
 def has_callbacks():
