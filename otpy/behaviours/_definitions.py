@@ -28,6 +28,7 @@ MAX_DECORATORS = 20  # decorators to unwrap at most, because ``__wrapped__`` may
 YIELDS = 0x20 | 0x200  # the flags of a generator's code, and of an async generator's
 AWAITABLE = 0x100  # the flag that ``types.coroutine`` gives a generator
 STATE_FIRST = ("self", "state")  # the parameters of a request method, and of ``handle_alarm``
+OTHER_PARAMETERS = {"message", "msg", "request", "from_", "reason"}  # unlikely names for a state
 RESULTS = ("Reply", "NoReply", "Stop", "Emit", "NextState", "KeepState", "RepeatState")
 STATE_FUNCTION = ("self", "event_type", "content", "data")
 
@@ -116,10 +117,12 @@ def _layers(cls: type, name: str) -> Iterator[FunctionType]:
             return
 
 
-def _check_order(cls: type, name: str, expected: tuple[str, ...]) -> None:
+def _check_order(cls: Any, name: str, expected: tuple[str, ...]) -> None:
     """Refuse a callback whose parameters have the expected names, but in other places."""
     functions = [*_decorated(definition(cls.__mro__, name), name)]
-    given = _positional(functions[-1])[: len(expected)] if functions else ()
+    if not functions:
+        return
+    given = _positional(functions[-1])[: len(expected)]
     if len(given) < len(expected) or (len(functions) > 1 and given != _positional(functions[-1])):
         return  # a decorator may add arguments
     # Accept ``handle_cast(self, state, old_state)``, where the message is itself a state.
@@ -128,7 +131,11 @@ def _check_order(cls: type, name: str, expected: tuple[str, ...]) -> None:
         for one, there in zip(expected, given, strict=True)
         if one in given and one not in there.split("_") and one != there
     ]
-    if "state" in moved or len(moved) > 1:
+    # The request methods show what the class calls its state.
+    own = {method.state_name for method in cls._otpy_methods.values()}
+    as_state = dict(zip(expected, given, strict=True)).get("state")
+    is_displaced = as_state in OTHER_PARAMETERS - own and not own.isdisjoint(given)
+    if "state" in moved or len(moved) > 1 or is_displaced:
         raise BadArgument(
             f"{cls.__qualname__}.{name}({', '.join(given)}) has swapped its parameters; write "
             f"{name}({', '.join(expected)}). If the order is right, rename the parameters"

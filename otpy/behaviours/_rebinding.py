@@ -99,7 +99,7 @@ class Rebinding:
 
     def _is_same_object(self, outcomes: Outcomes, offset: int, value: Value) -> bool:
         """Return whether a value is the parameter, or comes from a helper that returns that."""
-        parameter = {Path(self.variable)}
+        parameter: Value = frozenset({Path(self.variable)})
         call = self.flow.instructions[self.flow.preceding[offset]]
         match [*value]:
             case [Path(_, (*_, Called(int(count)))) as path] if call.opname in CALLS:
@@ -115,7 +115,7 @@ class Rebinding:
         names = helper.__code__.co_varnames
         results = Flow(helper.__code__, names).returns().values()
         return any(
-            argument == parameter and all(one == {Path(name)} for one in results)
+            argument == parameter and all([*one] == [Path(name)] for one in results)
             for argument, name in zip(arguments, names, strict=False)
         )
 

@@ -53,6 +53,32 @@ def test_so_are_other_swaps_also_in_a_mixin(base, name, callback):
 @pytest.mark.parametrize(
     ("name", "callback"),
     [
+        ("handle_info", lambda self, cart, message: None),
+        ("handle_cast", lambda self, cart, msg: None),
+        ("handle_call", lambda self, request, cart, from_: None),
+        ("terminate", lambda self, cart, reason: None),
+    ],
+)
+def test_so_is_a_swap_with_the_name_that_the_requests_give_the_state(name, callback):
+    with pytest.raises(BadArgument, match="has swapped its parameters"):
+        type("Shop", (GenServer,), {name: callback, "get": request(lambda self, cart: cart)})
+
+
+@pytest.mark.parametrize(
+    ("get", "callback"),
+    [
+        (lambda self, message: message, lambda self, new, message: None),
+        (lambda self, text: text, lambda self, new, message: None),
+        (lambda self, price: price, lambda self, price, previous: None),
+    ],
+)
+def test_a_state_may_be_named_like_a_message(get, callback):
+    type("Board", (GenServer,), {"handle_cast": callback, "get": request(get)})
+
+
+@pytest.mark.parametrize(
+    ("name", "callback"),
+    [
         ("handle_cast", lambda self, message, state: None),
         ("handle_cast", lambda self, state, old_state: None),
         ("handle_cast", lambda *args: None),
