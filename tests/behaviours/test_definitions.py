@@ -134,6 +134,13 @@ def test_a_result_without_return_refuses_its_class(method, result):
         type("Cart", (GenServer,), {"go": request(method)})
 
 
+@pytest.mark.parametrize(("name", "method"), [("Ok", clearing), ("Stop", closing)])
+def test_a_result_is_known_before_its_first_use_has_imported_it(name, method, monkeypatch):
+    monkeypatch.delitem(vars(otpy), name, raising=False)
+    with pytest.raises(BadArgument, match=rf"Cart.go .* {name}"):
+        type("Cart", (GenServer,), {"go": request(method)})
+
+
 class Cart(GenServer):
     @request
     def run(self, items, function):
