@@ -1,6 +1,7 @@
 """Data that a durable server puts on ``self`` or on a class is refused, or named in the log."""
 
 import asyncio
+import itertools
 import threading
 from collections import Counter, defaultdict, deque
 from concurrent.futures import ThreadPoolExecutor
@@ -62,6 +63,7 @@ class Cart(GenServer):
     by_owner = {"ann": []}
     tags = set()
     count = 0
+    numbers = itertools.count()
     shared: ClassVar[list] = []
     SEEN = []
 
@@ -70,6 +72,7 @@ class Cart(GenServer):
         self.codes = []
         self.deep = {"a": [{"b": (set(),)}]}
         self.tally = Counter()
+        self.ids = itertools.count(1)
         self.recent = deque([1], 1)
         self.groups = defaultdict(list)
         self.note = Note()
@@ -164,6 +167,7 @@ MISTAKES = {
     "append": ("self.codes", lambda self, _: self.codes.append("TEN")),
     "deep": ("self.deep", lambda self, _: self.deep["a"][0]["b"][0].add(1)),
     "counter": ("self.tally", lambda self, _: self.tally.update("a")),
+    "next id": ("self.ids", lambda self, _: next(self.ids)),
     "same length": ("self.recent", lambda self, _: self.recent.append(2)),
     "plain": ("self.note", lambda self, _: self.note.lines.append(1)),
     "slotted": ("self.slotted", lambda self, _: setattr(self.slotted, "text", "a")),
@@ -176,6 +180,7 @@ MISTAKES = {
     "class dict": ("Cart.by_owner", lambda self, _: self.by_owner["ann"].append("secret")),
     "class set": ("Cart.tags", lambda self, _: self.tags.add("secret")),
     "class number": ("Cart.count", lambda self, _: setattr(Cart, "count", 1)),
+    "class id": ("Cart.numbers", lambda self, _: next(self.numbers)),
     "class new": ("Cart.last", lambda self, _: setattr(Cart, "last", "secret")),
 }
 HARMLESS = {

@@ -8,7 +8,7 @@ contents, because storing a resource or an equal value changes no data.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import chain, count, islice
 from operator import is_
 from typing import Any, NamedTuple
 
@@ -66,6 +66,7 @@ class Picture:
         # By the id of each container: its attribute, the container, and its entries.
         self.containers: dict[int, tuple[str, Any, dict[Any, Any]]] = {}
         self.large: list[tuple[str, Any, int]] = []  # the same, with lengths instead of entries
+        self.counters: list[tuple[str, Any, str]] = []  # only its ``repr`` shows a count's value
         self.views: list[Iterable[object]] = [_Slots(owner)] if slots_of(type_of(owner)) else []
         pending = deque(self.attributes.items())
         while pending:
@@ -79,6 +80,8 @@ class Picture:
     def _cover(self, name: str, value: Any) -> Iterable[object]:
         """Add a value if it is a container of data, and return its parts."""
         cls = type_of(value)
+        if cls is count:
+            self.counters.append((name, value, repr(value)))
         kind = kind_of(cls)
         if kind in ("value", "resource") or has_public_methods(cls) or id(value) in self.containers:
             return ()
@@ -114,6 +117,8 @@ class Picture:
             return False
         if self.large and any(len(value) != length for _, value, length in self.large):
             return False
+        if self.counters and any(repr(value) != text for _, value, text in self.counters):
+            return False
         try:
             return not self.views or all(map(is_, chain.from_iterable(self.views), self.items))
         except RuntimeError:  # another thread is resizing a container
@@ -134,6 +139,7 @@ class Picture:
             for name, value, entries in self.containers.values()
             if _has_changed(value, entries)
         ]
+        found += [Difference(name, x) for name, x, text in self.counters if repr(x) != text]
         return found + [Difference(name, x) for name, x, length in self.large if len(x) != length]
 
     def undo(self, change: Difference) -> None:
