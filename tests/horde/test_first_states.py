@@ -303,6 +303,13 @@ def test_an_attribute_of_the_class_is_copied_like_any_constant(carts, monkeypatc
 
 # Constants in later states.
 
+
+@pytest.mark.parametrize("bases", [(), (property,)])
+def test_another_librarys_cached_property_does_no_harm(carts, monkeypatch, bases):
+    monkeypatch.setattr(Cart, "rates", type("cached_property", bases, {})(), raising=False)
+    assert_apart()
+
+
 RESETS = {
     "whole": lambda cart: Reply(None, EMPTY),
     "shallow copy": lambda cart: Reply(None, dict(EMPTY)),
@@ -322,6 +329,10 @@ class Resetting(Cart):
     def reset(self, cart, how):
         return RESETS[how](cart)
 
+    @gen_server.request
+    def refill(self, cart, goods=[]):  # noqa: B006
+        cart["goods"] = goods
+
     def handle_continue(self, step, cart):
         cart["gift"] = True
 
@@ -333,6 +344,12 @@ def test_a_constant_that_enters_a_later_state_is_copied(carts, send, how):
         send("carts", (Resetting, key), Resetting.reset(how))
     assert_apart(Resetting)
     assert ({"goods": []}, Frozen([])) == (EMPTY, Cart.DEFAULTS)
+
+
+def test_so_is_the_default_argument_of_a_request(carts):
+    for key in ("ann", "bob"):
+        horde.call("carts", (Resetting, key), Resetting.refill(), PATIENT)
+    assert_apart(Resetting)
 
 
 def test_so_is_a_constant_that_an_imported_function_returns(carts, monkeypatch):

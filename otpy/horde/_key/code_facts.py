@@ -36,10 +36,10 @@ def function_of(value: Any) -> FunctionType | None:
         return function_of(value.__func__)
     if kind is RequestMethod:
         return function_of(value.function)
-    if kind is property:
+    if issubclass(kind, property):
         return function_of(value.fget)
     if kind is partial or kind.__name__ == "cached_property":
-        return function_of(value.func)
+        return function_of(getattr(value, "func", None))
     if kind is not FunctionType:
         wrapped = getattr_static(value, "__wrapped__", None)
         return wrapped if type_of(wrapped) is FunctionType else None

@@ -64,7 +64,7 @@ class Constants:
         self.variables = {*map(id, variables)}
         self.kept = variables  # so that their ids are not used again
         for one in variables[:]:
-            if callable(one) and (function := function_of(one)):
+            if function := function_of(one):
                 variables += function.__defaults__ or ()
                 variables += (function.__kwdefaults__ or {}).values()
         found = containers_in(variables)
