@@ -7,8 +7,8 @@ import threading
 from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
-from functools import cache, partial
-from types import ModuleType, SimpleNamespace
+from functools import cache, lru_cache, partial
+from types import MappingProxyType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
 import anyio
@@ -344,6 +344,39 @@ def test_a_constant_that_enters_a_later_state_is_copied(carts, send, how):
         send("carts", (Resetting, key), Resetting.reset(how))
     assert_apart(Resetting)
     assert ({"goods": []}, Frozen([])) == (EMPTY, Cart.DEFAULTS)
+
+
+class Settings:
+    def __init__(self):
+        self.cart = {"goods": []}
+
+    def reload(self):
+        self.__init__()
+
+
+def closure_of(cart):
+    return lambda: cart
+
+
+@pytest.mark.parametrize(
+    ("make", "read"),
+    [
+        (Settings, lambda settings: settings.cart),
+        (lambda: MappingProxyType({"goods": []}), dict),
+        (lambda: closure_of({"goods": []}), lambda get: get()),
+        (lambda: cache(lambda: {"goods": []}), lambda get: get()),
+        (lambda: lru_cache(lambda: Settings()), lambda get: get().cart),
+    ],
+    ids=["object", "read-only mapping", "closure", "cached function", "cached object"],
+)
+def test_so_is_a_constant_inside_another_object(carts, set_empty, monkeypatch, make, read):
+    set_empty(make())
+    monkeypatch.setattr(Cart, "first", lambda self: {"goods": []})
+    monkeypatch.setitem(RESETS, "inside", lambda cart: Reply(None, read(EMPTY)))
+    for key in ("ann", "bob"):
+        horde.call("carts", (Resetting, key), Resetting.reset("inside"), PATIENT)
+    assert_apart(Resetting)
+    assert read(EMPTY) == {"goods": []}
 
 
 def test_so_is_the_default_argument_of_a_request(carts):

@@ -5,9 +5,13 @@ same object, and save each other's data. Only the constant is replaced, so refer
 the state stay valid.
 """
 
+import gc
 import sys
-from collections.abc import Container
-from types import FunctionType, ModuleType
+from collections.abc import Container, Iterable
+from functools import cache
+from inspect import getargs
+from threading import Lock
+from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
 from otpy.behaviours._read_only import is_of_program
@@ -15,9 +19,17 @@ from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
 from otpy.gen_server import GenServer
 from otpy.horde._key.code_facts import function_of
-from otpy.horde._key.contents import containers_in, dict_of, entries_of, kind_of, slots_of
+from otpy.horde._key.contents import (
+    attributes_of,
+    containers_in,
+    dict_of,
+    entries_of,
+    kind_of,
+    slots_of,
+)
 from otpy.terms.values import is_hashable, type_of
 
+CACHED_FUNCTION: type = type(cache(len))
 _tuple: Any = tuple  # to a checker, its items may be anything
 
 
@@ -52,28 +64,59 @@ def _variables(owners: list[Any]) -> list[Any]:
     return [value for name, value in variables if not name.startswith(("__", "_otpy_"))]
 
 
+def _held_by(value: Any, cls: type) -> Iterable[object]:
+    """Return the values inside a function, a read-only mapping or an object of the program."""
+    if type_of(value) is MappingProxyType:
+        return gc.get_referents(value)
+    if function := function_of(value):
+        defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+        return defaults + gc.get_referents(*function.__closure__ or ())
+    is_own = is_of_program(str(type_of(value).__module__), cls)
+    return attributes_of(value).values() if is_own else ()
+
+
+def _containers_of(values: list[Any], cls: type) -> dict[int, Any]:
+    return containers_in([*values, *(part for one in values for part in _held_by(one, cls))])
+
+
+def _is_lazy_constant(value: Any) -> bool:
+    """Return whether a value is a function without parameters that ``functools`` caches."""
+    if type_of(value) is not CACHED_FUNCTION or (function := function_of(value)) is None:
+        return False
+    return not any(getargs(function.__code__))
+
+
 class Constants:
     """The mutable data in the variables of one class of servers.
 
-    It is listed once, before any ``init`` can have put its own state into such a variable.
+    It is listed once, before any ``init`` can have put its own state into such a variable. Only the
+    results of cached functions are added later.
     """
 
     def __init__(self, cls: type) -> None:
+        self.cls = cls
         self.owners = owners_of(cls)
-        variables = program_variables(cls)
-        self.variables = {*map(id, variables)}
-        self.kept = variables  # so that their ids are not used again
-        for one in variables[:]:
-            if function := function_of(one):
-                variables += function.__defaults__ or ()
-                variables += (function.__kwdefaults__ or {}).values()
-        found = containers_in(variables)
+        self.kept = program_variables(cls)  # so that their ids are not used again
+        self.variables = {*map(id, self.kept)}
+        self.containers = _containers_of(self.kept, cls)
+        self.lazy = [*filter(_is_lazy_constant, self.kept)]
+        self.lock = Lock()
+        self._list([])
+
+    def _list(self, results: list[Any]) -> None:
+        found = self.containers | _containers_of(results, self.cls)
         # An instance that is compared by identity may be a sentinel. It is copied only if it is the
         # whole state.
-        self.sentinels = {x: one for x, one in found.items() if _has_identity(one)}
-        self.mutable = {
-            x: one for x, one in found.items() if x not in self.sentinels and not is_hashable(one)
-        }
+        sentinels = {x: one for x, one in found.items() if _has_identity(one)}
+        mutable = {x: one for x, one in found.items() if not (x in sentinels or is_hashable(one))}
+        with self.lock:
+            self.sentinels, self.mutable = sentinels, mutable
+            self.results = results
+
+    def _follow_caches(self) -> None:
+        results = [function() for function in self.lazy if function.cache_info().currsize]
+        if [*map(id, results)] != [*map(id, self.results)]:
+            self._list(results)
 
     def is_constant(self, value: object) -> bool:
         """Return whether a value is one of the listed objects."""
@@ -81,6 +124,8 @@ class Constants:
 
     def find(self, state: object) -> set[int]:
         """Return the ids of the constants that a state is or contains."""
+        if self.lazy:
+            self._follow_caches()
         if id(state) in self.sentinels:
             return {id(state)}
         if not self.mutable or type_of(state) in PLAIN:
