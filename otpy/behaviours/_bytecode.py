@@ -37,6 +37,7 @@ KEEPS = (
     *("POP_", "STORE_", "DELETE_", "JUMP_", "END_FOR", "END_SEND", "SEND", "CLEANUP_THROW", "NOP"),
     *("NOT_TAKEN", "RESUME", "EXTENDED_ARG", "KW_NAMES", "PRECALL", "MAKE_CELL", "COPY_FREE_VARS"),
     *("LIST_", "SET_ADD", "SET_UPDATE", "MAP_ADD", "DICT_", "LOAD_CLOSURE", "RETURN_GENERATOR"),
+    *("MATCH_SEQUENCE", "MATCH_MAPPING", "GET_LEN"),
 )
 # Prefixes of instructions whose result has the origin ``COMPUTED``.
 COMPUTES = ("BUILD_", "BINARY_OP", "UNARY_", "FORMAT_", "COMPARE_OP", "IS_OP", "CONTAINS_OP")
@@ -181,8 +182,8 @@ class Flow:
             stack.append(NULL)
         elif name == "COPY":
             stack.append(stack[-arg])
-        elif name == "UNPACK_SEQUENCE":
-            stack.pop()
+        elif name in ("UNPACK_SEQUENCE", "UNPACK_EX"):
+            stack[-1:] = [_after(stack[-1], ITEM)] * (depth - len(stack) + 1)
         elif name == "SWAP":
             stack[-1], stack[-arg] = stack[-arg], stack[-1]
         elif name in ("LOAD_ATTR", "LOAD_METHOD"):
