@@ -184,6 +184,10 @@ class Flow:
             stack.append(stack[-arg])
         elif name in ("UNPACK_SEQUENCE", "UNPACK_EX"):
             stack[-1:] = [_after(stack[-1], ITEM)] * (depth - len(stack) + 1)
+        elif name == "GET_ITER":  # an iterator counts as what it iterates over
+            stack += stack[-1:] * (depth - len(stack))
+        elif name == "FOR_ITER":
+            stack.append(_after(stack[-1], ITEM))
         elif name == "SWAP":
             stack[-1], stack[-arg] = stack[-arg], stack[-1]
         elif name in ("LOAD_ATTR", "LOAD_METHOD"):

@@ -90,7 +90,7 @@ class Outcomes:
             return False
         parameters = parameters_of(self.code)
         if self.objects is not None:
-            return path.variable in parameters
+            return path.variable in parameters or path.variable in self.names
         if path != Path(self.state):
             return path.variable in parameters[1:]
         assigned = frozenset[Any]().union(*self.flow.assignments(self.state).values()) - {path}
