@@ -52,6 +52,8 @@ def pytest_configure(config):
         config.option.randomly_seed = seeds.USUAL
     if sys.platform == "win32":
         config.pluginmanager.register(portable)
+    # An unbuffered ``print`` writes its newline separately, so a log record could come in between.
+    os.environ.pop("PYTHONUNBUFFERED", None)
     gc.set_threshold(YOUNG_OBJECTS)
     handle_ignored_signals()
 

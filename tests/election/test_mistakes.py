@@ -70,5 +70,5 @@ def test_a_mistake_is_found(checkout, part, name):
         output = run_tests(checkout, part, code=1)
     finally:
         file.write_text(source)
-    (failure,) = (line for line in output.splitlines() if line.startswith("FAILED"))
+    (failure,) = (line for line in output.splitlines() if line.startswith("FAILED tests/"))
     print(failure)
