@@ -310,9 +310,9 @@ def looked_up(names: Mapping[str, Any], variable: str, steps: Iterable[object]) 
 
 def _attribute(value: Any, name: Any) -> Any:
     kind = type_of(value)
-    if value is sys.modules["otpy"] and str(name)[0].isupper():
-        return getattr(value, str(name), UNSET)  # the package imports a class on its first use
     if issubclass(kind, ModuleType):
+        if value.__dict__.get("__name__") == "otpy" and str(name)[0].isupper():
+            return getattr(value, str(name), UNSET)  # the package imports a class on its first use
         return value.__dict__.get(name, UNSET)
     if issubclass(kind, type):
         return definition(value.__mro__, name)

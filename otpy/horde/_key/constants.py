@@ -9,11 +9,11 @@ import gc
 import sys
 from collections.abc import Container, Iterable
 from functools import cache
-from inspect import getargs
 from threading import Lock
 from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
+from otpy.behaviours._bytecode import parameters_of
 from otpy.behaviours._read_only import is_of_program
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
@@ -83,7 +83,7 @@ def _is_lazy_constant(value: Any) -> bool:
     """Return whether a value is a function without parameters that ``functools`` caches."""
     if type_of(value) is not CACHED_FUNCTION or (function := function_of(value)) is None:
         return False
-    return not any(getargs(function.__code__))
+    return not parameters_of(function.__code__)
 
 
 class Constants:
