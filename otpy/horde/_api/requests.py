@@ -135,8 +135,9 @@ def call(
     A constant that enters the state later is copied too, as after ``Reply(None, EMPTY)`` or
     ``cart.items = NO_ITEMS``. That happens when the method has returned, so do not change the
     constant in the same method. otpy lists the constants of your modules and classes when a class's
-    first server starts, so it misses a value that you create later, as with ``functools.cache``.
-    Inside a state, a constant with ``eq=False`` keeps its identity.
+    first server starts. It misses a value that you create later, unless that is the result of a
+    cached function without parameters. Inside a state, a constant with ``eq=False`` keeps its
+    identity.
 
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
     crashed, lost its connection or did not reply within ``timeout``. That includes a server that
