@@ -7,7 +7,8 @@ draws no conclusion from that origin is never misled.
 
 import builtins
 import sys
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from itertools import pairwise
 from opcode import opname
@@ -287,12 +288,24 @@ def names_of(function: FunctionType) -> dict[str, Any]:
     outside: dict[str, Any] = vars(builtins) | function.__globals__
     own = (*code.co_varnames, *code.co_cellvars, *code.co_freevars)
     found = {name: outside[name] for name in code.co_names if name in outside and name not in own}
-    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-        try:
+    return found | closure_of(function)
+
+
+def closure_of(function: FunctionType) -> dict[str, Any]:
+    """Return the present values of the variables that a function takes from an outer function."""
+    found: dict[str, Any] = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):  # the variable has no value yet
             found[name] = cell.cell_contents
-        except ValueError:  # it has no value yet
-            continue
     return found
+
+
+def codes_in(code: CodeType) -> Iterator[CodeType]:
+    """Yield a function's code, and that of its inner functions and comprehensions."""
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from codes_in(constant)
 
 
 def definition(classes: Iterable[type], name: Any) -> Any:

@@ -13,6 +13,8 @@ from otpy.behaviours._bytecode import (
     Called,
     Flow,
     Path,
+    closure_of,
+    codes_in,
     definition,
     looked_up,
     names_of,
@@ -99,8 +101,7 @@ def _decorated(callback: Any, name: str) -> Iterator[FunctionType]:
         inner = vars(callback).get("__wrapped__")
         if inner is None and callback.__closure__ and callback.__name__ != name:
             # A decorator without ``functools.wraps`` has the method in its closure.
-            outside = names_of(callback)
-            cells = map(outside.get, callback.__code__.co_freevars)
+            cells = closure_of(callback).values()
             inner = next((x for x in cells if type(x) is FunctionType and x.__name__ == name), None)
         callback = inner
 
@@ -247,5 +248,4 @@ def check_save_state(cls: type) -> None:
 
 
 def _calls_save(code: CodeType) -> bool:
-    inner = [one for one in code.co_consts if type(one) is CodeType]
-    return "save_state" in code.co_names or any(map(_calls_save, inner))
+    return any("save_state" in one.co_names for one in codes_in(code))

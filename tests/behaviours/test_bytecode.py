@@ -7,18 +7,10 @@ import dataclasses
 import inspect
 import sys
 from pathlib import Path
-from types import CodeType
 
 import pytest
 
-from otpy.behaviours._bytecode import IS_KNOWN_PYTHON, Flow
-
-
-def codes_in(code):
-    yield code
-    for one in code.co_consts:
-        if isinstance(one, CodeType):
-            yield from codes_in(one)
+from otpy.behaviours._bytecode import IS_KNOWN_PYTHON, Flow, codes_in
 
 
 def test_this_python_is_known():

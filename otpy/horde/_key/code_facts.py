@@ -3,13 +3,14 @@
 import dis
 import sys
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from functools import partial
 from inspect import getattr_static, unwrap
-from types import CodeType, FunctionType, MethodType, ModuleType
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
+from otpy.behaviours._bytecode import closure_of, codes_in
 from otpy.behaviours._methods import RequestMethod
+from otpy.behaviours._outcomes import is_of_otpy
 from otpy.behaviours._read_only import is_of_program
 from otpy.terms.values import type_of
 
@@ -49,17 +50,9 @@ def function_of(value: Any) -> FunctionType | None:
 
 def definitions(cls: type, names: Iterable[str]) -> list[FunctionType]:
     """Return the functions that a class and its bases, other than otpy's, define under names."""
-    bases = [base for base in cls.__mro__ if not base.__module__.startswith("otpy.")]
+    bases = [base for base in cls.__mro__ if not is_of_otpy(base)]
     found = (function_of(vars(base).get(name)) for name in names for base in bases)
     return [one for one in found if one is not None]
-
-
-def codes_in(code: CodeType) -> Iterator[CodeType]:
-    """Yield a function's code, and that of its inner functions and comprehensions."""
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from codes_in(constant)
 
 
 def _names_of(function: FunctionType) -> set[str]:
@@ -94,10 +87,7 @@ def _variables_loaded(instruction: dis.Instruction) -> tuple[str, ...]:
 def references(function: FunctionType, cls: type | None) -> Iterator[Reference]:
     """Yield the objects that a function names. In a method of ``cls``, ``self`` stands for it."""
     own = function.__code__
-    variables: dict[str, Any] = {}
-    for name, cell in zip(own.co_freevars, function.__closure__ or (), strict=True):
-        with suppress(ValueError):  # the variable has no value yet
-            variables[name] = cell.cell_contents
+    variables = closure_of(function)
     if own.co_argcount and own.co_varnames[0] in ("self", "cls"):
         variables[own.co_varnames[0]] = cls
     returns = [x.positions for x in dis.get_instructions(own) if x.opname == "RETURN_VALUE"]

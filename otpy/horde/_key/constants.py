@@ -13,7 +13,7 @@ from threading import Lock
 from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
-from otpy.behaviours._bytecode import parameters_of
+from otpy.behaviours._bytecode import closure_of, parameters_of
 from otpy.behaviours._read_only import is_of_program
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
@@ -70,7 +70,7 @@ def _held_by(value: Any, cls: type) -> Iterable[object]:
         return gc.get_referents(value)
     if function := function_of(value):
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
-        return defaults + gc.get_referents(*function.__closure__ or ())
+        return [*defaults, *closure_of(function).values()]
     is_own = is_of_program(str(type_of(value).__module__), cls)
     return attributes_of(value).values() if is_own else ()
 

@@ -9,8 +9,17 @@ from collections.abc import Iterator
 from functools import lru_cache
 from types import CodeType, FunctionType
 
-from otpy.behaviours._bytecode import CALLS, IS_KNOWN_PYTHON, Called, Flow, Path, Value, definition
-from otpy.horde._key.code_facts import codes_in, functions_reached
+from otpy.behaviours._bytecode import (
+    CALLS,
+    IS_KNOWN_PYTHON,
+    Called,
+    Flow,
+    Path,
+    Value,
+    codes_in,
+    definition,
+)
+from otpy.horde._key.code_facts import functions_reached
 from otpy.terms.values import type_of
 
 CHANGING_METHODS = (

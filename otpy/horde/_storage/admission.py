@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
+from otpy.behaviours._outcomes import is_of_otpy
 from otpy.distribution.codec import decode, encode_key, function_text
 from otpy.gen_server import GenServer
 from otpy.horde._routing.key_values import MAX_TEXT, KeyedChild
@@ -232,7 +233,7 @@ def _neighbours_of(cls: type) -> list[str]:
         classes += type.__subclasses__(one)
     names: set[str] = set()
     for one in classes:
-        if one is not cls and one.__module__.partition(".")[0] != "otpy":
+        if one is not cls and not is_of_otpy(one):
             with suppress(NotSendable):
                 names.add(function_text(one))
     return sorted(names)
