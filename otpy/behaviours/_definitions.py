@@ -60,7 +60,8 @@ def checked_callbacks(cls: Any) -> Checked:
         is_request = name in cls._otpy_methods
         if is_request or (name == "handle_alarm" and cls._otpy_results):
             expected = STATE_FIRST
-        _check_order(cls, name, () if is_request else expected)
+        if not is_request:
+            _check_order(cls, name, expected)
         found = [*_doubts(cls, name, layers, expected or STATE_FUNCTION)]
         # Any other method of a state machine may be a helper, and not the function of a state.
         if expected:
@@ -72,7 +73,8 @@ def checked_callbacks(cls: Any) -> Checked:
                     raise BadArgument(complaint)
         if found:
             doubts[name] = found
-            judged += [name] if expected and not is_request else []
+            if expected and not is_request:
+                judged.append(name)
     keeps_first_state = bool(doubts) and not any(
         Outcome.REPLACES in Outcomes(one, "state").all() for one in functions
     )

@@ -345,7 +345,7 @@ class BehaviourLoop:
         self.lost_lease: LostLease | None = None
         self.orderly_end: OrderlyEnd | None = None
         self.is_terminating = False
-        self.has_lost_cast = False  # True once the log has named a cast that a stop has cost it
+        self.has_lost_cast = False  # True once the log has reported a cast that it lost in a stop
         self.last_kind: type[Any] = object  # the type of the latest item of the mailbox
         self.debug: Debug | None = None
         self.is_async = module._otpy_is_async

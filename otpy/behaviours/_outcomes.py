@@ -102,9 +102,9 @@ class Outcomes:
         match path.variable, path.steps[:-1]:
             case "super", (Called(0), name) if self.code.co_argcount:
                 owner = objects.get(self.code.co_varnames[0], UNSET)
-                classes = iter(type_of(owner).__mro__)
-                any(one is self.names.get("__class__") for one in classes)  # skip to the next class
-                return definition(classes, name), owner
+                own, classes = self.names.get("__class__"), type_of(owner).__mro__
+                later = classes[classes.index(own) + 1 :] if own in classes else ()
+                return definition(later, name), owner
             case variable, (name,) if variable in objects:
                 owner = objects[variable]
                 found = definition(type_of(owner).__mro__, name)

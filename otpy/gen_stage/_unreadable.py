@@ -1,8 +1,8 @@
 """The events of a subscription that the consumer's node cannot read.
 
-``Keeps`` tells a new consumer that the producer keeps the events in flight. The
-consumer then sends ``GiveBack`` for those that it cannot read, and ``OfferAgain`` once it can. Any
-other consumer keeps them itself.
+``Keeps`` tells a new consumer that the producer keeps the events in flight. The consumer then sends
+``GiveBack`` for those that it cannot read, and ``OfferAgain`` once it can. Any other consumer keeps
+them itself.
 """
 
 import logging

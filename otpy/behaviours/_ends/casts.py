@@ -44,19 +44,18 @@ class Casts:
             handled = sum(proc.handled for proc in procs)
             active = self._active(procs)
             is_unfinished = has_more() | any(self._is_unfinished(loop) for loop in active)
-            if is_unfinished or self.node.user.inbound:  # the latter is on its way to a mailbox
+            if is_unfinished or self.node.user.inbound:  # inbound messages may be casts too
                 if checked_at >= until():
                     return False
                 clean, before = 0, None
-            elif (clean := clean + 1) == CLEAN_CHECKS or (not active and handled == before):
-                break
             else:
+                clean += 1
+                if clean == CLEAN_CHECKS or (not active and handled == before):
+                    break
                 before = None if active else handled
             # Leave the servers at least as much time as the check has taken.
             backoff = min(LONGEST_PAUSE, (now() - began) / 10)
-            _pause(
-                max(SHORTEST_PAUSE, backoff, now() - checked_at) if not clean else SHORTEST_PAUSE
-            )
+            _pause(SHORTEST_PAUSE if clean else max(SHORTEST_PAUSE, backoff, now() - checked_at))
         return True
 
     def unfinished(self) -> Iterator[str]:

@@ -70,7 +70,7 @@ def _keywords_of_init(cls: type) -> frozenset[str]:
 
 @lru_cache(CACHED_CLASSES)
 def _fresh_fields(cls: type) -> frozenset[str]:
-    """Return the fields whose default factory, and the constructors that, call a source."""
+    """Return the fields whose default factory calls a source, and the constructors that do."""
     if kind_of(cls) != "record":
         return frozenset()
     found = {name for name, factory in _factories(cls) if _makes_fresh_value(factory)}

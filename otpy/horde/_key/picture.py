@@ -66,7 +66,8 @@ class Picture:
         # By the id of each container: its attribute, the container, and its entries.
         self.containers: dict[int, tuple[str, Any, dict[Any, Any]]] = {}
         self.large: list[tuple[str, Any, int]] = []  # the same, with lengths instead of entries
-        self.counters: list[tuple[str, Any, str]] = []  # only its ``repr`` shows a count's value
+        # Each ``itertools.count``, with its ``repr``, which is the only way to read its value.
+        self.counters: list[tuple[str, Any, str]] = []
         self.views: list[Iterable[object]] = [_Slots(owner)] if slots_of(type_of(owner)) else []
         pending = deque(self.attributes.items())
         while pending:
