@@ -4,7 +4,8 @@
 at a time. If it crashes, only that request fails, with the worker's exit reason, and the pool
 starts another worker. Workers that fail to start are tried again after growing pauses.
 
-A pool is the supervisor of its workers: ``supervisor.which_children`` lists them.
+A pool is the supervisor of its workers: ``supervisor.which_children`` lists them. When its own
+supervisor stops it, the workers first handle the waiting casts, within their ``shutdown`` time.
 """
 
 from typing import Any

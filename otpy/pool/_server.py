@@ -31,6 +31,7 @@ from otpy.gen_server import reply
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import WORK
+from otpy.runtime._ending.term import has_lost_term
 from otpy.runtime._watch.frames import frames_now
 from otpy.runtime._watch.interrupt import shown_stack
 from otpy.runtime.delivery import answer_call, may_await
@@ -183,18 +184,37 @@ class Pool(InternalServer[Dispatcher], green=False):
             super().handle_info(message, state)
 
     def terminate(self, reason: Any, state: Dispatcher, /) -> None:
+        node = self.me.node
+        began = node.clock.now()
+        has_deadline = node.deadline.keep(self.me.pid)
+        if is_word(reason, SHUTDOWN):
+            self._finish_casts(state)
         if casts := sum(job.from_ is None for job in state.waiting):
             self._report_loss(f"drops its waiting casts: {casts}")
         while state.waiting:
             job = state.waiting.popleft()
             if job.from_ is not None:
                 self._fail(job.from_, unhandled(job.from_.tag, reason))
-        node, seconds = self.me.node, self.shutdown
-        if node.deadline.keep(self.me.pid):
+        seconds = max(0.0, self.shutdown - (node.clock.now() - began))
+        if has_deadline:
             left = max(0.0, node.deadline.end_of(WORK, self.me.pid) - node.clock.now())
             is_default = self.options.module._otpy_child_options.get("shutdown") is None
             seconds = left if is_default else min(seconds, left)
         self._stop_workers(seconds)
+
+    def _finish_casts(self, state: Dispatcher) -> None:
+        """Go on serving while casts wait, for as long as a single server would in its stop."""
+        node = self.me.node
+        time = node.deadline.time_for_child(self.me.pid, self.shutdown)
+        if not time.drains or self.options.module._otpy_terminate_on_shutdown is False:
+            return
+        with suppress(ReceiveTimeout):
+            while self.by_pid and any(job.from_ is None for job in state.waiting):
+                left = time.terminate_by - node.clock.now()
+                if left <= 0 or has_lost_term(self.me):
+                    return
+                timeout = None if left == float("inf") else left
+                self.handle_info(process.receive(Exit, Response, Due, timeout=timeout), state)
 
     def _report_loss(self, what: str, killed: Pid | None = None) -> None:
         text = f"The pool {self.me.name or self.options.module.__qualname__} stops, and {what}"

@@ -14,6 +14,7 @@ from otpy import (
     agent,
     gen_server,
     gen_statem,
+    pool,
     process,
     self_pid,
     supervisor,
@@ -112,6 +113,61 @@ def test_every_supervisor_lets_a_server_handle_its_casts(caplog, start, cls):
     seconds_to_stop(start, cls, lambda: send(20, 0.1))
     assert DONE == [0.1] * 20
     assert warnings_in(caplog) == []
+
+
+class PooledMailer(Flushing, GenServer):
+    handle_cast = Mailer.handle_cast
+
+
+def pooled(cls=PooledMailer):
+    return pool.child_spec(cls, name="mailer", size=2)
+
+
+@pytest.mark.parametrize("start", [static, elected, dynamic])
+def test_a_pool_handles_its_waiting_casts(caplog, start):
+    seconds_to_stop(start, pooled(), lambda: send(20, 0.1))
+    assert DONE == [0.1] * 20 + ["flushed"] * 2
+    assert warnings_in(caplog) == []
+
+
+def test_a_pool_replaces_a_worker_that_crashes_meanwhile():
+    def cast():
+        send(10, 0.1)
+        send(2, "no number")
+        send(10, 0.1)
+
+    seconds_to_stop(static, pooled(), cast)
+    assert DONE.count(0.1) == 20
+
+
+@pytest.mark.parametrize("stop", [supervisor.stop, with_deadline(4)])
+def test_the_backlog_of_a_pool_leaves_time_for_terminate(caplog, stop):
+    assert seconds_to_stop(static, pooled(), lambda: send(900, 0.1), stop) < 5
+    *handled, one, other = DONE
+    assert (one, other, len(handled) >= 40) == ("flushed", "flushed", True)
+    [warning] = warnings_in(caplog)
+    assert f"drops its waiting casts: {900 - len(handled)}" in warning
+
+
+def test_a_pool_does_not_wait_for_its_backlog_in_a_restart():
+    def start(child):
+        return supervisor.start_link([GenServer, child], strategy="one_for_all")
+
+    def crash(tree):
+        [first] = [one.pid for one in supervisor.which_children(tree) if one.id is GenServer]
+        process.exit(first, "broken")
+        process.sleep(3)
+
+    seconds_to_stop(start, pooled(), lambda: send(20, 0.1), crash)
+    assert DONE.count(0.1) <= 2
+
+
+def test_nor_does_a_pool_whose_class_opts_out():
+    class Hasty(PooledMailer, terminate_on_shutdown=False):
+        pass
+
+    seconds_to_stop(static, pooled(Hasty), lambda: send(20, 0.1))
+    assert DONE.count(0.1) <= 2
 
 
 class Forwarder(GenServer, name="forwarder"):

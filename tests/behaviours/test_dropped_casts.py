@@ -390,7 +390,7 @@ def test_a_pool_keeps_its_own_count_of_waiting_casts(caplog):
         process.sleep(0.1)
 
     simulate(static, pool.child_spec(Worker, size=1, name="mail"), cast, supervisor.stop)
-    assert caplog.text.count("drops its waiting casts: 5") == 1
+    assert caplog.text.count("drops its waiting casts: 2") == 1  # three more fit into the stop
     assert "dropping" not in caplog.text
 
 
