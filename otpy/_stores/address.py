@@ -11,10 +11,10 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import PurePath
-from types import FunctionType
 from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
+from otpy._stores.function_keys import function_key as function_key
 from otpy._stores.host_options import HOST, listed_hosts
 from otpy._stores.owner import shared_state
 from otpy._system import clocks
@@ -86,18 +86,6 @@ def shown_unknown(url: object) -> str:
 def is_function(url: object) -> TypeGuard[Callable[[], Any]]:
     """Return whether a value stands for the address that it returns."""
     return callable(url) and not isinstance(url, type)
-
-
-def function_key(function: Any) -> object:
-    """Return what identifies a function, also a plain ``lambda`` that is made anew each time."""
-    if type(function) is FunctionType:
-        has_values = function.__closure__ or function.__defaults__ or function.__kwdefaults__
-        return function if has_values else (function.__code__, id(function.__globals__))
-    try:
-        hash(function)
-    except TypeError:
-        return id(function)
-    return function
 
 
 class _Call(Future[Any]):
