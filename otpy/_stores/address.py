@@ -7,7 +7,7 @@ connections of a node share a call that is under way, so one that hangs costs fe
 import os
 import re
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import PurePath
@@ -86,6 +86,11 @@ def shown_unknown(url: object) -> str:
 def is_function(url: object) -> TypeGuard[Callable[[], Any]]:
     """Return whether a value stands for the address that it returns."""
     return callable(url) and not isinstance(url, type)
+
+
+def url_key(url: Url | None) -> Hashable:
+    """Return what is equal for two URLs that may share a connection."""
+    return function_key(url) if is_function(url) else plain_url(url)
 
 
 class _Call(Future[Any]):

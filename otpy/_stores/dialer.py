@@ -64,6 +64,16 @@ class Dialer(Generic[A, C]):
         return route_to(self.hosts)
 
     @property
+    def server_count(self) -> int:
+        """The number of servers that a request may begin with."""
+        return self.route.servers
+
+    @property
+    def is_connected(self) -> bool:
+        """False before the first connection, and after one has been given up."""
+        return self.connection is not None
+
+    @property
     def is_open(self) -> bool:
         """False if there is no connection, or if the server has closed it."""
         return self._guard is not None and not has_ended(self._guard)

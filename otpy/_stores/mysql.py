@@ -30,6 +30,7 @@ IGNORED = (
 NOW: Final = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
 IS_READ_ONLY = "SELECT @@read_only, @@innodb_read_only"
 # Numbers of errors.
+LOCKED = (1205, 3572)  # a wait for a lock is over, or was not allowed
 NO_TABLE = 1146
 NO_RIGHT = (1044, 1142, 1143)
 

@@ -150,6 +150,20 @@ class Primary:
         self.for_jobs = for_jobs
         self.dialer: Dialer[MySQLUrl, Connection] = Dialer("MySQL", url, self._greet)
 
+    @property
+    def is_connected(self) -> bool:
+        """False before the first connection, and after one has been given up."""
+        return self.dialer.is_connected
+
+    @property
+    def server_count(self) -> int:
+        """The number of servers that a request may begin with."""
+        return self.dialer.server_count
+
+    def connected(self, until: float) -> Connection:
+        """Return the connection, or a new one if the server has closed it."""
+        return self.dialer.connected(until)
+
     def ask(self, statements: str, values: dict[str, Any], until: float) -> list[Result]:
         """Run statements, each as a transaction, on a server that takes writes."""
         connection = self.dialer.connected(until)

@@ -9,6 +9,7 @@ SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a
 CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
 
 # SQLSTATEs.
+LOCKED = "55P03"  # ``lock_timeout`` is over
 NO_RIGHT = "42501"
 NO_TABLE = "42P01"
 NO_SCHEMA = "3F000"  # the schema does not exist, or the role may not use it

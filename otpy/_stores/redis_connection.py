@@ -7,6 +7,8 @@ repeated unseen could outlast its deadline.
 import re
 import socket
 import ssl
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from typing import Any, cast
 
 import redis
@@ -24,7 +26,6 @@ from otpy.terms.errors import StoreError, StoreRefused
 
 RIGHTS = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
 NO_RIGHT = r"NOPERM|no permissions|ACL failure|can't (run|access)"
-FULL = "used memory > 'maxmemory'"
 LASTING = r"WRONGTYPE|unknown command|DB index|cluster mode|AUTH |later version of otpy"
 
 
@@ -39,17 +40,26 @@ class Connection:
 
     def ask(self, until: float, *command: object) -> Any:
         """Return the answer to a command. Without a command, wait for a message."""
-        try:
+        with _translated_errors():
             self._socket.settimeout(seconds_until(until))
             if command:
                 self._driver.send_command(*command)
             elif not self._driver.can_read(seconds_until(until)):
                 return None
             return self._driver.read_response()
-        except exceptions.TimeoutError:
-            raise StoreError("no answer in time") from None
-        except (exceptions.RedisError, OSError) as error:
-            raise _error(error) from error
+
+    def ask_each(self, until: float, commands: Sequence[Sequence[object]]) -> list[Any]:
+        """Send commands in a pipeline. Return the answer to each, or its ``StoreError``."""
+        answers: list[Any] = []
+        with _translated_errors():
+            self._socket.settimeout(seconds_until(until))
+            self._driver.send_packed_command(self._driver.pack_commands(commands))
+            for _ in commands:
+                try:
+                    answers.append(self._driver.read_response())
+                except exceptions.ResponseError as error:
+                    answers.append(_error(error))
+        return answers
 
     def log_in(self, user: str, password: str, until: float) -> None:
         """Authenticate, if there is a user or a password."""
@@ -93,6 +103,16 @@ class _OverSocket(redis.Connection):
 
 def _attach_parser(connection: Any) -> None:
     connection._parser.on_connect(connection)
+
+
+@contextmanager
+def _translated_errors() -> Generator[None, None, None]:
+    try:
+        yield
+    except exceptions.TimeoutError:
+        raise StoreError("no answer in time") from None
+    except (exceptions.RedisError, OSError) as error:
+        raise _error(error) from error
 
 
 def _error(error: Exception) -> StoreError:
@@ -145,30 +165,40 @@ class Primary(Dialer[RedisUrl, Connection]):
 
     def ask(self, connection: Connection, until: float, *command: object) -> Any:
         """Do what ``Connection.ask`` does, and give up the connection after an error."""
-        try:
+        with self._failing_over():
             return connection.ask(until, *command)
-        except StoreError as error:
-            raise type(error)(self.failed(error)) from error.__cause__
 
-    def subscribe(self, connection: Connection, channel: str, until: float) -> bool:
-        """Subscribe to a channel. If Redis is out of memory, stay connected and return False."""
-        try:
-            connection.ask(until, "SUBSCRIBE", channel)
-        except StoreError as error:
-            if FULL in str(error):
-                return False
-            raise type(error)(self.failed(error)) from error.__cause__
-        return True
+    def ask_each(
+        self, connection: Connection, until: float, commands: Sequence[Sequence[object]]
+    ) -> list[Any]:
+        """Do what ``Connection.ask_each`` does, and give up the connection after an error."""
+        with self._failing_over():
+            answers = connection.ask_each(until, commands)
+        return [
+            type(one)(self.failed(one)) if isinstance(one, StoreError) else one for one in answers
+        ]
+
+    def subscribe(self, pattern: str, until: float) -> bool:
+        """Subscribe to channels. Return False if Redis refuses that, or is out of memory."""
+        connection = self.connected(until)
+        with self._failing_over():
+            (answer,) = connection.ask_each(until, [("PSUBSCRIBE", pattern)])
+        return not isinstance(answer, StoreError)
 
     def inspected(self, until: float) -> Connection:
         """Return a connection whose ``info`` is fresh."""
         kept, connection = self.connection, self.connected(until)
         if connection is kept:
-            try:
+            with self._failing_over():
                 connection.inspect(until)
-            except StoreError as error:
-                raise type(error)(self.failed(error)) from error.__cause__
         return connection
+
+    @contextmanager
+    def _failing_over(self) -> Generator[None, None, None]:
+        try:
+            yield
+        except StoreError as error:
+            raise type(error)(self.failed(error)) from error.__cause__
 
     def setting(self, connection: Connection, name: str, until: float) -> str | None:
         """Return a setting of the server, or None if it does not tell, as managed ones do not."""

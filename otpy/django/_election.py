@@ -1,5 +1,6 @@
 """Elections in a database of ``DATABASES``."""
 
+from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Any
 
@@ -10,11 +11,12 @@ from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
 from otpy.election import MySQL, Postgres
 from otpy.election._lock import LockSession, WithLock
+from otpy.election._spread.bids import check_spread
 from otpy.election._sqlite import SqliteElection
 from otpy.election._stand_ins import stand_in
 from otpy.election.store import TTL, Now, ServerElection, Store, StoreElection, Watch
 from otpy.runtime._current import current_or_none
-from otpy.terms.errors import StoreRefused
+from otpy.terms.errors import BadArgument
 from otpy.terms.values import Seconds
 
 
@@ -25,7 +27,7 @@ class InMemory(dict[str, bool]):
     """
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(frozen=True, repr=False, init=False)
 class DatabaseElection(ServerElection, WithLock):
     """An election that is held in one of Django's databases.
 
@@ -36,19 +38,32 @@ class DatabaseElection(ServerElection, WithLock):
     ``using`` is an alias from ``DATABASES``. The election works like ``Postgres`` or ``MySQL``, and
     reads the address from your settings each time it connects. With SQLite, as in development, only
     the programs on one host take part, and a ``TestCase`` holds the election in memory.
+
+    With ``spread=True``, the nodes share such elections evenly, as with ``election.in_database``.
     """
 
     using: str = DEFAULT_DB_ALIAS
     ttl: Seconds = TTL
 
+    def __init__(
+        self, name: str, using: str = DEFAULT_DB_ALIAS, ttl: Seconds = TTL, *, spread: bool = False
+    ) -> None:
+        vars(self).update(name=name, using=using, ttl=ttl)
+        self.__post_init__()
+        if check_spread("DatabaseElection", name, spread) and not self._otpy_is_spread:
+            if type(self) is not DatabaseElection:
+                raise BadArgument(f"{type(self).__name__}: a subclass cannot have spread=True")
+            object.__setattr__(self, "__class__", SpreadElection)
+
+    @property
+    def _otpy_address(self) -> Hashable:
+        return DatabaseElection, self.using
+
     def store(self, candidate: str, now: Now) -> Store[Any]:
         return self._resolved().store(candidate, now)
 
     def watch(self, candidate: str, now: Now) -> Watch | None:
-        try:
-            return self._resolved().watch(candidate, now)
-        except StoreRefused:
-            return None  # the candidate's requests get the same error, and report it
+        return self._resolved().watch(candidate, now)
 
     def _lock_session(self) -> LockSession | None:
         resolved = self._resolved()
@@ -72,3 +87,16 @@ class DatabaseElection(ServerElection, WithLock):
         is_rolled_back = database_of_test(self.using, "elections") is not None
         is_in_memory = me.node.own(InMemory).setdefault(name, is_rolled_back)
         return stand_in(name, self.seconds) if is_in_memory else None
+
+
+class SpreadElection(DatabaseElection):
+    """A ``DatabaseElection`` with ``spread=True``. Stored values have no such field."""
+
+    _otpy_is_spread = True
+
+    def __repr__(self) -> str:
+        return f"DatabaseElection(name={self.name!r}, using={self.using!r}, spread=True)"
+
+    @property
+    def _otpy_kind(self) -> str:
+        return "database"

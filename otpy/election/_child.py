@@ -113,6 +113,9 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
         """Let the candidate stop its child first, while the lease is still renewed."""
         self.proc.put((Resign(), elector))
 
+    def make_way(self, elector: Pid) -> None:
+        self.resign(elector)
+
     def end_with(self, reason: Any) -> None:
         """End for the reason of the child, which has reported its own crash."""
         self.quit(reason, reason)

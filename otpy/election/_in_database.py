@@ -7,21 +7,24 @@ They are named after their databases, because listings and messages show an elec
 
 import os
 from abc import abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import Any
 
-from otpy import process
-from otpy._stores.address import Changing, Url, UrlObject, is_function, plain_url, unquoted
+from otpy._stores.address import Changing, Url, UrlObject, is_function, plain_url, unquoted, url_key
 from otpy._stores.databases import database_at
+from otpy._stores.mysql_driver import primary_of
+from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
 from otpy.election import mysql, postgres
 from otpy.election._lock import WithLock
 from otpy.election._machine import DEADLINES_PER_TTL
+from otpy.election._shared.client import running_pool
+from otpy.election._spread.bids import check_spread
 from otpy.election._sqlite import SqliteElection
 from otpy.election._stand_ins import stand_in
-from otpy.election.store import TTL, Now, ServerElection, StoreElection, Watch
+from otpy.election.store import TTL, Now, ServerElection, StoreElection
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds
@@ -34,6 +37,7 @@ def in_database(
     *,
     direct: Url | None = None,
     schema: str | None = None,
+    spread: bool = False,
 ) -> StoreElection:
     """Return an election in your database, whether that is PostgreSQL, MySQL or SQLite.
 
@@ -75,6 +79,21 @@ def in_database(
     you develop with SQLite. SQLite and MySQL ignore ``direct``. In SQLite, ``schema`` only keeps
     elections with the same name apart. MySQL refuses ``schema``, because its URL names the schema.
 
+    **Spreading.** A leader normally stays where it is, so the node that starts first leads
+    everything. If you divide work into partitions with an election each, pass ``spread=True``. The
+    nodes then share all such elections in one database evenly, usually within a few seconds of a
+    change. Elections without the keyword never move, and do not count.
+
+    Only as many leaders as necessary move, and each ends its term as in a graceful stop: it works
+    through its mailbox, and keeps its lease until it has stopped. A node that drains asks for no
+    more elections. A node begins with one election from each other node, and if such a worker
+    fails within its first 10 seconds, the node asks for nothing for a minute, and for longer after
+    each further failure. It still takes over an election that no other node wants.
+
+    The nodes need not be connected. To ask for an election, a node writes a row of its own into
+    ``otpy_elections``, whose name is ``otpy spread`` and that of the election. With SQLite, the
+    keyword has no effect.
+
     **In a simulation**, the election is held in memory, whatever the URL. The same applies to the
     tests of a Django project that has installed ``otpy.django``. Other tests use the URL as it is,
     so give them a temporary file.
@@ -88,32 +107,26 @@ def in_database(
     if isinstance(direct, str):
         # An empty string counts as None, because libpq would connect to its default database.
         direct = unquoted(direct) or None
+    made: Replaceable
     if is_function(url):
-        return Database(name, url, os.getcwd(), ttl, direct, schema)
-    return _election_at(name, plain_url(url), os.getcwd(), ttl, direct, schema)
+        made = Database(name, url, os.getcwd(), ttl, direct, schema)
+    else:
+        vendor, address = database_at(plain_url(url), os.getcwd(), "in_database: url")
+        made = _election_in(vendor, address, name, ttl, direct, schema)
+    return Spread(name, made) if check_spread("in_database", name, spread) else made
 
 
-def _election_at(
-    name: str,
-    url: object,
-    folder: str,
-    ttl: Seconds,
-    direct: Url | None,
-    schema: str | None,
-    function: Url | None = None,
+def _election_in(
+    vendor: str, address: Any, name: str, ttl: Seconds, direct: Url | None, schema: str | None
 ) -> "Replaceable":
-    """Return the election in the database at ``url``.
-
-    If ``function`` is given, an election in PostgreSQL or MySQL calls it to get the current URL.
-    """
-    vendor, address = database_at(url, folder, "in_database: url")
+    """Return the election in a kind of database. ``address`` is its URL, or SQLite's file."""
     if vendor == "sqlite":
         return Sqlite(name, address, ttl, schema)
     if vendor == "postgresql":
-        return Postgres(name, function or address, ttl, direct, schema=schema)
+        return Postgres(name, address, ttl, direct, schema=schema)
     if schema is not None:
         raise BadArgument(f"in_database: schema={shown(schema)}; with MySQL, name it in the URL")
-    return MySQL(name, function or address, ttl)
+    return MySQL(name, address, ttl)
 
 
 class Replaceable(StoreElection, WithLock):
@@ -141,24 +154,6 @@ class Replaceable(StoreElection, WithLock):
     def _lock_session(self) -> Any:
         resolved = self._resolved()
         return resolved._lock_session() if isinstance(resolved, WithLock) else None
-
-
-class LazyWatch(Watch):
-    """A watch that creates the real watch during the first ``wait``.
-
-    Creating the watch may fail, and only ``wait`` is retried after an error.
-    """
-
-    def __init__(self, make: Callable[[], Watch | None]) -> None:
-        self._make = make
-        self._watch: Watch | None = None
-
-    def wait(self, seconds: float) -> bool:
-        self._watch = self._watch or self._make()
-        if self._watch is None:
-            process.sleep(seconds)
-            return False
-        return self._watch.wait(seconds)
 
 
 @dataclass(frozen=True, repr=False, init=False)
@@ -199,14 +194,53 @@ class Database(Replaceable, ServerElection):
     direct: Url | None = field(repr=False)  # hidden, because the URL may contain a password
     schema: str | None
 
-    def watch(self, candidate: str, now: Now) -> Watch:
-        return LazyWatch(lambda: self._resolved().watch(candidate, now))
+    @property
+    def _otpy_address(self) -> Hashable:
+        return url_key(self.function)
 
     def _real(self) -> StoreElection:
+        # The function may be slow, so a thousand elections should not call it one by one.
+        for vendor, open_link in (("postgresql", database_of), ("mysql", primary_of)):
+            if running_pool(open_link, self.function) is not None:
+                return self._in(vendor, "")._real()
         deadline = clocks.monotonic() + self.seconds / DEADLINES_PER_TTL
         return Changing(self.function, self._at).read(deadline)._real()
 
     def _at(self, url: object) -> Replaceable:
-        return _election_at(
-            self.name, url, self.folder, self.ttl, self.direct, self.schema, self.function
-        )
+        return self._in(*database_at(url, self.folder, "in_database: url"))
+
+    def _in(self, vendor: str, path: str) -> Replaceable:
+        address = path if vendor == "sqlite" else self.function
+        return _election_in(vendor, address, self.name, self.ttl, self.direct, self.schema)
+
+
+@dataclass(frozen=True, repr=False)
+class Spread(Replaceable):
+    """An election with ``spread=True``. The others lack that field, as stored values do."""
+
+    _otpy_is_spread = True
+    election: Replaceable
+
+    def __repr__(self) -> str:
+        return f"{repr(self.election).removesuffix(')')}, spread=True)"
+
+    @property
+    def ttl(self) -> float:
+        """The seconds after which a silent leader is replaced."""
+        return self.election.seconds
+
+    @property
+    def schema(self) -> str | None:
+        """The schema of the election's table."""
+        return getattr(self.election, "schema", None)
+
+    @property
+    def _otpy_kind(self) -> str:
+        return self.election._otpy_kind
+
+    @property
+    def _otpy_address(self) -> Hashable:
+        return self.election._otpy_address
+
+    def _real(self) -> StoreElection:
+        return self.election._real()

@@ -1,12 +1,13 @@
 """What an elector tells the operator: its log lines, problems and telemetry events."""
 
 import logging
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Hashable
 from typing import Any
 
 from otpy.election._machine import FOREVER
 from otpy.election._messages import TermRecord, Why
-from otpy.election.store import Blocked, Delayed, Holder, Taken, Undecided, Unrenewed
+from otpy.election.store import Blocked, Delayed, Holder, StoreElection, Taken, Undecided, Unrenewed
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem, duration_text
@@ -27,6 +28,20 @@ def cause_text(error: Exception) -> str:
     return text_of(error, MAX_CAUSE) if isinstance(error, StoreError) else shown(error)
 
 
+class Server:
+    """The candidates of one node that use the same server. Its outage is one problem for all."""
+
+    def __init__(self) -> None:
+        self.elections = Counter[str]()  # the number of candidates, by their label
+        self.failing: dict[Reports, None] = {}  # those whose latest request has failed
+        self.subject = ""  # the label of the first one that has failed in this outage
+        self.problem: Problem | None = None  # as it was reported last
+
+
+class Servers(dict[Hashable, Server]):
+    """The servers of one node's elections, by their address. Only electors change it."""
+
+
 class Reports:
     """The reports about one candidate.
 
@@ -34,9 +49,13 @@ class Reports:
     for a term that nobody renews.
     """
 
-    def __init__(self, name: Any, leader: Pid, any_awaits_unrenewed: Callable[[str], bool]) -> None:
+    def __init__(
+        self, election: StoreElection, leader: Pid, any_awaits_unrenewed: Callable[[str], bool]
+    ) -> None:
         self.node = current().node
-        self.name = name
+        self.name = name = election.name
+        self.address = election._otpy_address
+        self.server = Server()
         self.leader = leader
         self.any_awaits_unrenewed = any_awaits_unrenewed
         # A URL that was given in place of the name must not get into events and metrics.
@@ -49,11 +68,32 @@ class Reports:
         self.token: int | None = None  # the token of the latest term that it knows of
         self.since = self.node.clock.boottime()  # when its latest term began
 
+    def open(self) -> None:
+        """Share the reports of outages with the other candidates on the same server."""
+        if self.address is not None:
+            self.server = self.node.own(Servers).setdefault(self.address, self.server)
+        self.server.elections[self.label] += 1
+
+    def close(self) -> None:
+        """Undo ``open``, because the candidate has ended."""
+        elections = self.server.elections
+        if (problem := self._leave_outage()) is not None and not problem.is_abandoned:
+            problem.clear()
+        elections[self.label] -= 1
+        if not elections[self.label]:
+            del elections[self.label]
+        if not elections:
+            self.node.own(Servers).pop(self.address, None)
+
     # The store.
 
     def answered(self, answer: object) -> None:
         """Report the problems that an answer of the store shows, and clear the others."""
-        self._update_store_problem(answer)
+        server, outage = self.server, self._leave_outage()
+        if outage is not None and server.subject != self.label:
+            outage.clear(f"{self.node.name}: the store of {shown(self.name)} answers again")
+        if not (server.failing and server.subject == self.label):
+            self._update_store_problem(answer)
         self._update_former_leader(answer)
         is_held = isinstance(answer, (Holder, Taken))
         self.is_led_by_another = is_held and not isinstance(answer, WITHOUT_HOLDER)
@@ -63,15 +103,30 @@ class Reports:
         self.is_led_by_another = self.awaits_unrenewed_term = False
         if not is_problem:
             return
-        why = cause_text(error)
-        store = f"{self.node.name}: the store of {shown(self.name)}"
+        server, why = self.server, cause_text(error)
+        if not server.failing:
+            server.subject = self.label
+        server.failing[self] = None
+        problem = Problem(self.node, LOG, "election_store", server.subject, owner=self.leader)
+        server.problem = problem
+        store = f"{self.node.name}: the store of {shown(next(iter(server.failing)).name)}"
+        if (count := len(server.elections)) > 1:
+            store += f", which serves {count} of this node's elections,"
         if isinstance(error, StoreRefused):
-            self.problem.report(f"{store} refuses this candidate: {why}", logging.ERROR)
+            problem.report(f"{store} refuses this candidate: {why}", logging.ERROR)
         else:
-            self.problem.report(
+            problem.report(
                 f"{store} gives no answer ({why}); trying again until it does",
                 exc_info=None if isinstance(error, StoreError) else error,
             )
+
+    def _leave_outage(self) -> Problem | None:
+        """Stop counting as failing, and return the server's problem if no other candidate does."""
+        failing = self.server.failing
+        if self not in failing:
+            return None
+        del failing[self]
+        return None if failing else self.server.problem
 
     def _update_store_problem(self, answer: object) -> None:
         """Report a term that nobody renews, or clear the problem, since the store has answered."""

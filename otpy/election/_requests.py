@@ -1,18 +1,23 @@
-"""The processes that talk to a store, each on a thread of its own because they may block.
+"""The processes that talk to a store.
 
 The *requester* makes the requests of one elector, and the *watcher* waits until the holder may have
 changed. ``look_up`` runs in a third. The connections of each close when it ends.
+
+Each begins on a thread of its own, because even to make a store may block. But a store or watch on
+shared connections waits only for messages. Its process hands it to the elector, which goes on with
+a process that has no thread.
 
 The elector gives a request up by killing the requester, before it makes the next request. The
 requester's thread may run on, but it calls no further method of the store.
 """
 
+from dataclasses import dataclass
 from typing import Any
 
 from otpy import process
 from otpy.election._machine import FOREVER
 from otpy.election._messages import Answer, CheckHolder
-from otpy.election.store import Holder, Store, StoreElection
+from otpy.election.store import Holder, Store, StoreElection, Watch
 from otpy.runtime._current import check_thread, current
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
@@ -31,17 +36,38 @@ WATCH_LEASES = 12  # ttls of one wait of the watcher, which costs a request in s
 WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
 
 
-def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
+@dataclass(frozen=True, slots=True)
+class ThreadlessStore:
+    """A requester's last message: its store needs no thread, and ``request`` is not made yet."""
+
+    sender: Pid
+    store: Store[Any]
+    request: tuple[Any, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ThreadlessWatch:
+    """A watcher's last message: its watch needs no thread."""
+
+    sender: Pid
+    watch: Watch
+
+
+def serve(
+    election: StoreElection, leader: Pid, elector: Pid, store: Store[Any] | None = None
+) -> None:
     """Make requests until the elector ends."""
     process.link(elector)
     candidate = pid_to_stored(leader)
-    store: Store[Any] | None = None
     while True:
-        number, what, session, timeout = process.receive(tuple)
+        number, what, session, timeout = request = process.receive(tuple)
         result: Any = None
         try:
             if store is None:
                 store = election.store(candidate, current().node.clock.boottime)
+                if not getattr(store, "_otpy_needs_thread", True):
+                    process.send(elector, ThreadlessStore(process.self_pid(), store, request))
+                    return
             check_thread()
             match what:
                 case "acquire":
@@ -78,18 +104,23 @@ def _withdraw(store: Store[Any], candidate: str, timeout: float) -> Holder | Non
     return None
 
 
-def watch(election: StoreElection, candidate: str, elector: Pid) -> None:
+def watch(
+    election: StoreElection, candidate: str, elector: Pid, changes: Watch | None = None
+) -> None:
     """Notify the elector when the holder may have changed."""
     node = current().node
-    changes = election.watch(candidate, node.clock.boottime)
-    if changes is None:
-        process.sleep(FOREVER)
-        return
     seconds = WATCH_LEASES * election.seconds if election.seconds < FOREVER else WATCH_TIMEOUT
     pause = 0.0
     while True:
         began = node.clock.now()
         try:
+            if changes is None:
+                changes = election.watch(candidate, node.clock.boottime)
+                if changes is None:
+                    return
+                if not getattr(changes, "_otpy_needs_thread", True):
+                    process.send(elector, ThreadlessWatch(process.self_pid(), changes))
+                    return
             changed = changes.wait(seconds)
         except (StoreError, NotDistributed):  # the requester reports it
             changed, pause = False, max(PAUSES.first, pause)

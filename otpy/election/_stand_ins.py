@@ -1,9 +1,11 @@
 """In-memory replacements for database elections, used in simulations and a framework's tests."""
 
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from otpy.election.memory import Memory, MemoryServer, MemoryStore
+from otpy.election._rows import Row, RowStore
+from otpy.election.memory import Key, Memory, MemoryServer, MemoryStore
 from otpy.election.store import Acquired, Now, Taken
 from otpy.runtime._current import current_or_none
 from otpy.runtime.framework import JOINED
@@ -11,12 +13,27 @@ from otpy.runtime.framework import JOINED
 _SERVER_OF_TESTS = MemoryServer()  # all nodes share this server, as they share the test database
 
 
-class StandInStore(MemoryStore):
+class StandInStore(MemoryStore, RowStore):
     """An in-memory store. During its terms, ``election.fence`` only checks the lease."""
+
+    _otpy_needs_thread = False
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         answer = super().acquire(session, timeout)
         return replace(answer, fence="stand_in") if isinstance(answer, Acquired) else answer
+
+    def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
+        keys = {name: self.server.holding(name) for name in names}
+        now = self.server.now()
+        return {
+            name: Row(key.candidate, key.token, key.until - now)
+            for name, key in keys.items()
+            if key
+        }
+
+    def write(self, rows: Mapping[str, Row], timeout: float) -> None:
+        for name, (candidate, token, seconds) in rows.items():
+            self.server.keys[name] = Key(candidate, token, self.server.now() + seconds)
 
 
 class StandIn(Memory):

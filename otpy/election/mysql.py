@@ -12,50 +12,40 @@ These rules make it safe:
   for a lock. So taking or renewing a term only ever moves its end forward. After the clock was set
   back, another statement moves the end back, unless the row has changed since it was read.
 
-MySQL has no notifications. Instead the leader holds a named lock, for which the others wait. The
-lock only saves them from polling, and decides nothing.
-
-In each ttl, a leader sends the server 7 requests, and a follower sends 3.
+In each ttl, a leader renews its row 5 times, and a follower reads it once. A node makes these
+requests for many elections in one statement (``_shared``). MySQL has no notifications, so the node
+also polls for terms that have ended.
 """
 
-import hashlib
 import re
-import time
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from otpy._stores.address import Url, plain_url
+from otpy._stores.address import Url, plain_url, url_key
 from otpy._stores.creation import ensure_table
 from otpy._stores.databases import refuse_sqlite
-from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW
+from otpy._stores.mysql import LOCKED, NO_RIGHT, NO_TABLE, NOW
 from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import MySQLLockSession
-from otpy.election.store import (
-    TTL,
-    Acquired,
-    Holder,
-    Lost,
-    Now,
-    ServerElection,
-    Store,
-    Taken,
-    Watch,
-)
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
+from otpy.election._machine import DEADLINES_PER_TTL
+from otpy.election._rows import Row
+from otpy.election._shared.jobs import Job
+from otpy.election._shared.listener import POLLER, Listener, SharedWatch
+from otpy.election._shared.pool import Locked
+from otpy.election._shared.stores import TableStore, names_in, rows_for, warn_of_risks
+from otpy.election.store import TTL, Acquired, Holder, Now, ServerElection, Taken
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
-    from otpy._stores.mysql_connection import Result
+    from otpy._stores.mysql_connection import Primary, Result
 
-LOG = logger("otpy.election")
 MICROSECONDS = 1_000_000
-POLL_INTERVAL = 0.25  # seconds between two polls for a holder that has no named lock
 
 FORMAT = 1
 FORMAT_COMMENT = r"otpy elections (\d+)"
@@ -69,11 +59,20 @@ RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ..."
 ADVICE = f"Its owner must run:\n{SCHEMA};\n{RIGHTS};"
 INSPECT: Final = """SELECT table_comment FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = 'otpy_elections'"""
-HOLDER: Final = f"""SELECT candidate, token, `until` - {NOW}, `until` FROM otpy_elections
-WHERE name = %(name)s AND `until` > {NOW}"""
+READ: Final = f"""SELECT name, candidate, token, `until` - {NOW}, `until` FROM otpy_elections
+WHERE name IN %(names)s AND `until` > {NOW}"""
+ENDED: Final = (
+    f"SELECT name, token FROM otpy_elections WHERE name IN %(names)s AND `until` <= {NOW}"
+)
+WRITE: Final = """INSERT INTO otpy_elections VALUES {rows} ON DUPLICATE KEY UPDATE
+candidate = VALUES(candidate), token = VALUES(token), `until` = VALUES(`until`)"""
+# MySQL waits at least a second for a lock, which is too long for a shared connection. So a write
+# begins with this statement, which fails at once. Servers that lack a clause skip its comment.
+UNLESS_LOCKED: Final = """SELECT 1 FROM otpy_elections WHERE name = %(name)s
+FOR UPDATE /*!80001 NOWAIT */ /*M!100300 NOWAIT */"""
 # The end moves by at least a microsecond, so that ``SHORTEN`` notices every renewal.
 NEXT_END: Final = f"GREATEST(`until` + 1, {NOW} + %(ttl)s)"
-TAKE: Final = f"""
+TAKE: Final = f"""{UNLESS_LOCKED};
 INSERT INTO otpy_elections VALUES (%(name)s, '', 0, IF(%(token)s, {NOW} + %(ttl)s, 0))
 ON DUPLICATE KEY UPDATE name = name;
 UPDATE otpy_elections SET
@@ -81,17 +80,21 @@ UPDATE otpy_elections SET
     token = GREATEST(token + 1, %(token)s + 1, {NOW}),
     `until` = {NEXT_END}
 WHERE name = %(name)s AND (`until` <= {NOW} OR candidate = %(candidate)s);
-{HOLDER}"""
-RENEW: Final = f"""UPDATE otpy_elections SET `until` = {NEXT_END}
-WHERE name = %(name)s AND token = %(token)s AND `until` > {NOW};
-{HOLDER}"""
-SHORTEN: Final = f"""UPDATE otpy_elections SET `until` = {NOW} + %(ttl)s
+{READ}"""
+# The hints keep the server from scanning the table, in which it would lock the rows of others.
+RENEW: Final = f"""SELECT {NOW};
+/*M! SET STATEMENT max_statement_time = %(seconds)s FOR */ UPDATE (
+    SELECT name FROM otpy_elections FORCE INDEX (PRIMARY)
+    WHERE name IN %(names)s AND (name, token) IN %(terms)s
+    FOR UPDATE /*!80001 SKIP LOCKED */ /*M!100600 SKIP LOCKED */
+) AS unlocked STRAIGHT_JOIN otpy_elections FORCE INDEX (PRIMARY) USING (name)
+SET `until` = {NEXT_END} WHERE `until` > {NOW};
+{READ}"""
+SHORTEN: Final = f"""{UNLESS_LOCKED};
+UPDATE otpy_elections SET `until` = {NOW} + %(ttl)s
 WHERE name = %(name)s AND token = %(token)s AND `until` = %(seen_end)s"""
-LATEST: Final = f"SELECT token, `until` > {NOW} FROM otpy_elections WHERE name = %(name)s"
-RELEASE: Final = "UPDATE otpy_elections SET `until` = 0 WHERE name = %(name)s AND token = %(token)s"
-LOCK: Final = "DO GET_LOCK(%(lock)s, 0)"
-UNLOCK: Final = "DO RELEASE_LOCK(%(lock)s)"
-AWAIT_LOCK: Final = f"SELECT GET_LOCK(%(lock)s, %(seconds)s); {UNLOCK}"
+RELEASE: Final = f"""{UNLESS_LOCKED};
+UPDATE otpy_elections SET `until` = 0 WHERE name = %(name)s AND token = %(token)s"""
 
 
 @dataclass(frozen=True, repr=False)
@@ -128,119 +131,89 @@ class MySQL(ServerElection, WithLock):
     def store(self, candidate: str, now: Now) -> "MySQLStore":
         return MySQLStore(self, candidate, now)
 
-    def watch(self, candidate: str, now: Now) -> "MySQLWatch":
-        return MySQLWatch(MySQLStore(self, candidate, now))
+    def watch(self, candidate: str, now: Now) -> SharedWatch:
+        return SharedWatch(MySQLStore(self, candidate, now), MySQLStore(self, POLLER, now).listen)
+
+    @property
+    def _otpy_address(self) -> Hashable:
+        return url_key(self.url)
 
     def _lock_session(self) -> MySQLLockSession:
         return MySQLLockSession(self.url, self.name)
 
 
-class MySQLStore(Store[int]):
+@dataclass(frozen=True, slots=True)
+class TooLong:
+    """A row's term lasts longer than its ttl, because the server's clock was set back."""
+
+    end: int
+
+
+class MySQLStore(TableStore["Primary"]):
     """The requests of one candidate; its session is the token."""
 
     def __init__(self, election: MySQL, candidate: str, now: Now) -> None:
-        self.primary = primary_of(election.url)
-        self.name, self.ttl = election.name, election.seconds
-        self.candidate, self.now = candidate, now
-        self.seen = 0  # the greatest token
-        self._locked: tuple[object, int] | None = None  # the connection and token of the lock
+        super().__init__(election, primary_of, election.url, candidate, now)
         self._is_checked = False
 
-    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
-        until = clocks.monotonic() + timeout
+    def release(self, session: int, timeout: float) -> None:
+        run = partial(self._run_unless_missing, statements=RELEASE, token=session)
+        self.client.ask(run, clocks.monotonic() + timeout)
+
+    def holder(self, timeout: float) -> Holder | None:
+        row = self.own_row(clocks.monotonic() + timeout)
+        return Holder(row.candidate, row.token) if row and row.candidate else None
+
+    def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
+        return self.client.ask_together("read", self._read_all, names, clocks.monotonic() + timeout)
+
+    def write(self, rows: Mapping[str, Row], timeout: float) -> None:
+        self.client.ask(partial(self._write_all, rows), clocks.monotonic() + timeout)
+
+    def listen(self, listener: Listener) -> None:
+        """Poll for all of the listener's elections."""
+        while True:
+            listener.poll(self._ended_terms)
+
+    def ask(self, statements: str, until: float, **values: Any) -> "list[Result]":
+        """Return the result of each statement."""
+        return self.client.ask(partial(self._run, statements=statements, **values), until)
+
+    def _take(self, until: float) -> Acquired[int] | Taken[int]:
         try:
             if not self._is_checked:
                 self._check(until)
             sent = self.now()
-            _, taken, found = self.ask(TAKE, until, self.seen)
+            *_, taken, found = self.ask(TAKE, until, token=self.seen)
         except StoreError as error:
             self._is_checked = self._is_checked and code_of(error) != NO_TABLE
             if code_of(error) in NO_RIGHT:
                 raise StoreRefused(f"{error}. {ADVICE}") from None
             raise
-        holder, token, left = found.rows[0][:3] if found.rows else (b"", 0, 0)
-        self.seen = max(self.seen, token)
-        if taken.count and holder == self.candidate.encode():
-            self._lock(token, until)
-            return Acquired(sent, token, token)
-        return Taken(left / MICROSECONDS, token=token or None)
+        row = _rows(found).get(self.name, Row("", 0, 0.0))
+        self.seen = max(self.seen, row.token)
+        if taken.count and row.candidate == self.candidate:
+            return Acquired(sent, row.token, row.token)
+        return Taken(row.seconds_left, token=row.token or None)
 
-    def renew(self, session: int, timeout: float) -> float | Lost:
-        sent, until = self.now(), clocks.monotonic() + timeout
-        self.seen = max(self.seen, session)
-        results = self.ask_unless_missing(RENEW, until, session)
-        if results and results[0].count:
-            left, end = results[-1].rows[0][2:] if results[-1].rows else (0, 0)
-            if left > self.ttl * MICROSECONDS:  # the clock was set back
-                self.ask(SHORTEN, until, session, seen_end=end)
-            self._lock(session, until)
-            return sent
-        return Lost("other_holder" if _holder(results) else "key_gone")
+    def _renew(self, token: int, until: float) -> float | None:
+        batch, value = ("renew", self.ttl, self.now), (self.name, token)
+        answer = self.client.ask_together(batch, self._renew_all, value, until, is_renewal=True)
+        if not isinstance(answer, TooLong):
+            return answer
+        sent = self.now()
+        shortened = self.ask(SHORTEN, until, token=token, seen_end=answer.end)[-1]
+        return sent if shortened.count else None
 
-    def release(self, session: int, timeout: float) -> None:
-        until = clocks.monotonic() + timeout
-        self.ask_unless_missing(RELEASE, until, session)
-        if self._locked is not None:
-            (_, token), self._locked = self._locked, None
-            self._if_possible(UNLOCK, until, token)
-
-    def holder(self, timeout: float) -> Holder | None:
-        return _holder(self.ask_unless_missing(HOLDER, clocks.monotonic() + timeout))
-
-    def server_count(self) -> int:
-        return self.primary.dialer.route.servers
-
-    def ask(self, statements: str, until: float, token: int = 0, **more: Any) -> "list[Result]":
-        """Return the result of each statement."""
-        self.primary.dialer.connected(until)  # this reads the URL
-        # Named locks belong to the whole server, and their names are short.
-        lock = hashlib.sha256(repr((self.primary.dialer.url.database, self.name, token)).encode())
-        values = {
-            "name": self.name,
-            "candidate": self.candidate,
-            "ttl": round(self.ttl * MICROSECONDS),
-            "token": token,
-            "lock": f"otpy {lock.hexdigest()[:40]}",
-        }
-        try:
-            return self.primary.ask(statements, values | more, until)
-        except StoreError as error:
-            if code_of(error) == NO_TABLE and token:  # a token has come from the table
-                report_vanished("otpy_elections")
-            raise
-
-    def ask_unless_missing(self, statements: str, until: float, token: int = 0) -> "list[Result]":
-        """Return what ``ask`` returns, or no results if the table does not exist."""
-        try:
-            return self.ask(statements, until, token)
-        except StoreError as error:
-            if code_of(error) != NO_TABLE:
-                raise
-            return []
-
-    def _if_possible(self, statement: str, until: float, token: int) -> None:
-        try:
-            self.ask(statement, until, token)
-        except StoreError:
-            pass  # Galera has no named locks; without one the followers poll
-
-    def _lock(self, token: int, until: float) -> None:
-        if self._locked != (locked := (self.primary.dialer.connection, token)):
-            self._locked = locked
-            self._if_possible(LOCK, until, token)
+    def _ended_terms(self, names: list[str]) -> dict[str, int]:
+        run = partial(self._run_unless_missing, statements=ENDED, names=names)
+        results = self.client.ask(run, clocks.monotonic() + self.ttl / DEADLINES_PER_TTL)
+        return {name.decode(): token for result in results for name, token in result.rows}
 
     def _check(self, until: float) -> None:
         """Create the table if it is missing, check its format, and warn of risky settings."""
         ensure_table(partial(self._exists, until), partial(self.ask, SCHEMA, until), ADVICE)
-        for risk in self.primary.risks(until):
-            where = self.primary.dialer.where
-            LOG.warning(
-                "two may lead in %r, because of %s: %s",
-                self.name,
-                where,
-                risk,
-                extra=warning_named("unsafe_election_database"),
-            )
+        self.client.ask(_check_settings, until)
         self._is_checked = True
 
     def _exists(self, until: float) -> bool:
@@ -252,48 +225,69 @@ class MySQLStore(Store[int]):
             )
         return bool(found.rows)
 
+    # These methods run in the worker that has the connection.
 
-class MySQLWatch(Watch):
-    """The wait for the named lock of the holder, or else a poll."""
-
-    def __init__(self, store: MySQLStore) -> None:
-        self.store = store
-        self.seen: object = None  # the latest token, and whether its term lasted
-
-    def wait(self, seconds: float) -> bool:
-        store, until = self.store, clocks.monotonic() + seconds
-        is_unlocked = False
-        while True:
-            found = store.ask_unless_missing(LATEST, clocks.monotonic() + store.ttl)
-            token, is_held = latest = found[0].rows[0] if found and found[0].rows else (0, False)
-            is_news, self.seen = latest != self.seen, latest
-            if is_news and not is_held:
-                return True
-            left = min(until - clocks.monotonic(), store.ttl)
-            if left <= 0:
-                return False
-            if is_held and (is_news or not is_unlocked):
-                is_unlocked = self._await_lock(token, left)
-            else:
-                time.sleep(min(POLL_INTERVAL, left))
-                is_unlocked = False
-
-    def _await_lock(self, token: int, seconds: float) -> bool:
-        """Return True as soon as the lock of a term is free, or if the server has no locks."""
-        store, whole = self.store, max(1, round(seconds))
+    def _run(self, primary: "Primary", job: Job, statements: str, **more: Any) -> "list[Result]":
+        values = {
+            "name": self.name,
+            "names": [self.name],
+            "candidate": self.candidate,
+            "ttl": round(self.ttl * MICROSECONDS),
+        }
         try:
-            until = clocks.monotonic() + whole + store.ttl
-            found = store.ask(AWAIT_LOCK, until, token, seconds=whole)
-        except StoreError:
-            if store.primary.dialer.connection is None:
+            return primary.ask(statements, values | more, job.until)
+        except StoreError as error:
+            if code_of(error) in LOCKED:
+                raise Locked(*error.args) from error.__cause__
+            if code_of(error) == NO_TABLE and self.seen:  # a token has come from the table
+                report_vanished("otpy_elections")
+            raise
+
+    def _run_unless_missing(
+        self, primary: "Primary", job: Job, statements: str, **more: Any
+    ) -> "list[Result]":
+        try:
+            return self._run(primary, job, statements, **more)
+        except StoreError as error:
+            if code_of(error) != NO_TABLE:
                 raise
-            return True
-        return bool(found[0].rows[0][0] != 0)
+            return []
+
+    def _read_all(self, primary: "Primary", job: Job) -> list[dict[str, Row]]:
+        results = self._run_unless_missing(primary, job, READ, names=names_in(job.values))
+        return rows_for(job.values, _rows(results[0]) if results else {})
+
+    def _write_all(self, rows: Mapping[str, Row], primary: "Primary", job: Job) -> None:
+        bound = primary.connected(job.until).bound
+        literals = [
+            bound(f"(%s, %s, %s, {NOW} + %s)", [name, candidate, token, round(left * MICROSECONDS)])
+            for name, (candidate, token, left) in sorted(rows.items())  # the order of their locks
+        ]
+        self._run(primary, job, WRITE.format(rows=", ".join(literals).replace("%", "%%")))
+
+    def _renew_all(self, primary: "Primary", job: Job) -> list[float | TooLong | None]:
+        sent, terms = self.now(), job.values
+        names, seconds = [name for name, _ in terms], round(max(0.001, job.statement_time), 3)
+        results = self._run_unless_missing(
+            primary, job, RENEW, names=names, terms=terms, seconds=seconds
+        )
+        if not results:
+            return [None] * len(terms)
+        began, ttl = results[0].rows[0][0], round(self.ttl * MICROSECONDS)
+        answers: dict[tuple[str, int], float | TooLong] = {}
+        for name, _, token, left, end in results[-1].rows:
+            if end >= began + ttl:
+                answers[name.decode(), token] = TooLong(end) if left > ttl else sent
+        return [answers.get(term) for term in terms]
 
 
-def _holder(results: "list[Result]") -> Holder | None:
-    """Return the holder from results that end with that of ``HOLDER``."""
-    if not (results and results[-1].rows):
-        return None
-    ((candidate, token, *_),) = results[-1].rows
-    return Holder(candidate.decode(errors="replace"), token) if candidate else None
+def _check_settings(primary: "Primary", job: Job) -> None:
+    warn_of_risks(primary.risks(job.until), primary.dialer.where)
+
+
+def _rows(result: "Result") -> dict[str, Row]:
+    """Return the rows in a result of ``READ``."""
+    return {
+        name.decode(): Row(candidate.decode(errors="replace"), token, left / MICROSECONDS)
+        for name, candidate, token, left, _ in result.rows
+    }

@@ -16,39 +16,33 @@ because a script must not stop halfway. So the script first deletes a field that
 That is harmless, because the hash is small and never grows. The flag ``allow-oom`` would have the
 same effect, but needs Redis 7.
 
-In each ttl, a leader sends the server 5 requests, and a follower sends 2.
+In each ttl, a leader sends the server 5 requests, and a follower sends 2. A node sends the requests
+of many elections in one pipeline (``_shared``).
 """
 
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from otpy._stores.address import Url, plain_url
+from otpy._stores.address import Url, plain_url, url_key
 from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
-from otpy.election.store import (
-    TTL,
-    Acquired,
-    Delayed,
-    Holder,
-    Lost,
-    Now,
-    ServerElection,
-    Store,
-    Taken,
-    Watch,
-)
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
-from otpy.terms.errors import StoreRefused
+from otpy.election._machine import DEADLINES_PER_TTL
+from otpy.election._shared.jobs import Job
+from otpy.election._shared.listener import LONGEST_WAIT, POLLER, Listener, SharedWatch
+from otpy.election._shared.stores import SharedStore, warn_of_risks
+from otpy.election.store import TTL, Acquired, Delayed, Holder, Lost, Now, ServerElection, Taken
+from otpy.terms.errors import StoreError
 from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
-    from otpy._stores.redis_connection import Connection
+    from otpy._stores.redis_connection import Primary
 
-LOG = logger("otpy.election")
 PREFIX = "otpy:election:"  # the beginning of the names of the key and of the channel
+# Redis allows a pattern only if the user's rights have the very same one.
+CHANNELS = "otpy:*"
 MICROSECONDS = 1_000_000
-POLL_INTERVAL = 0.5  # seconds between polls of the key while Redis refuses subscriptions
 
 # Returns whether the request was granted, the holder, the token, and the time until a take-over.
 SCRIPT: Final = """
@@ -132,113 +126,117 @@ class Redis(ServerElection):
     def store(self, candidate: str, now: Now) -> "RedisStore":
         return RedisStore(self, candidate, now)
 
-    def watch(self, candidate: str, now: Now) -> "RedisWatch":
-        return RedisWatch(self, candidate, now)
+    def watch(self, candidate: str, now: Now) -> SharedWatch:
+        return SharedWatch(RedisStore(self, candidate, now), RedisStore(self, POLLER, now).listen)
+
+    @property
+    def _otpy_address(self) -> Hashable:
+        return url_key(self.url)
 
 
-class RedisStore(Store[int]):
+class Call(NamedTuple):
+    """One call of the script."""
+
+    name: str
+    what: str
+    candidate: str
+    token: int
+
+
+class Reply(NamedTuple):
+    """The script's result, and the time before the call."""
+
+    sent: float
+    is_granted: bool
+    holder: str
+    token: int
+    microseconds_left: int
+
+
+class RedisStore(SharedStore["Primary"]):
     """The requests of one candidate; its session is the token."""
 
     def __init__(self, election: Redis, candidate: str, now: Now) -> None:
-        self.primary = primary_of(election.url)
-        self.name, self.ttl = election.name, election.seconds
-        self.candidate, self.now = candidate, now
-        self.seen = 0  # the greatest token
+        super().__init__(election, primary_of, election.url, candidate, now)
         self._is_checked = False
 
-    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
-        until = clocks.monotonic() + timeout
-        connection = self.primary.inspected(until)
+    def _acquire(self, until: float) -> Acquired[int] | Taken[int]:
         if not self._is_checked:
-            for risk in self.primary.risks(connection, until):
-                where = self.primary.where
-                LOG.warning(
-                    "two may lead in %r, because of %s: %s",
-                    self.name,
-                    where,
-                    risk,
-                    extra=warning_named("unsafe_election_database"),
-                )
+            self.client.ask(_check_settings, until)
             self._is_checked = True
-        sent = self.now()
-        granted, holder, token, left = self.ask(connection, "acquire", self.seen, until)
+        sent, is_granted, holder, token, left = self.ask("acquire", self.seen, until)
         self.seen = max(self.seen, token)
-        if granted:
+        if is_granted:
             return Acquired(sent, token, token)
         again = left / MICROSECONDS
         return Taken(again, token=token) if holder else Delayed(again)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
-        sent, until = self.now(), clocks.monotonic() + timeout
         self.seen = max(self.seen, session)
-        granted, holder, *_ = self.ask(self.primary.connected(until), "renew", session, until)
-        return sent if granted else Lost("other_holder" if holder else "key_gone")
+        reply = self.ask("renew", session, clocks.monotonic() + timeout)
+        if reply.is_granted:
+            return reply.sent
+        return Lost("other_holder" if reply.holder else "key_gone")
 
     def release(self, session: int, timeout: float) -> None:
-        until = clocks.monotonic() + timeout
-        self.ask(self.primary.connected(until), "release", session, until)
+        self.ask("release", session, clocks.monotonic() + timeout)
 
     def holder(self, timeout: float) -> Holder | None:
-        until = clocks.monotonic() + timeout
-        _, holder, token, _ = self.ask(self.primary.inspected(until), "holder", 0, until)
-        return Holder(holder, token) if holder else None
+        reply = self.ask("holder", 0, clocks.monotonic() + timeout)
+        return Holder(reply.holder, reply.token) if reply.holder else None
 
-    def server_count(self) -> int:
-        return self.primary.server_count
+    def ask(self, what: str, token: int, until: float) -> Reply:
+        """Call the script."""
+        call, batch = Call(self.name, what, self.candidate, token), (what, self.ttl, self.now)
+        return self.client.ask_together(batch, self._call_all, call, until, what == "renew")
 
-    def ask(self, connection: "Connection", what: str, token: int, until: float) -> Any:
-        """Run the script."""
-        info = connection.info
-        uptime = max(0, int(info.get("uptime_in_seconds", 0)) - 1)  # it may be rounded up
-        times = round(self.ttl * MICROSECONDS), token, uptime * MICROSECONDS
-        arguments = what, self.candidate, info.get("run_id", ""), *times
-        return self.primary.ask(
-            connection, until, "EVAL", SCRIPT, 1, PREFIX + self.name, *arguments
-        )
-
-
-class RedisWatch(Watch):
-    """Waits for the message that another candidate has released the key.
-
-    Redis 8 refuses new subscriptions while its memory is full. The watch then polls the key.
-    """
-
-    def __init__(self, election: Redis, candidate: str, now: Now) -> None:
-        self.store = RedisStore(election, candidate, now)
-        self.primary = primary_of(election.url)
-        self._is_refused = False
-        self._is_polling = False
-
-    def wait(self, seconds: float) -> bool:
-        until, store = clocks.monotonic() + seconds, self.store
-        if self.primary.connection is None or self._is_polling:
-            self._subscribe(clocks.monotonic() + store.ttl)
-            try:
-                if store.holder(store.ttl) is None:  # the key may have been released already
-                    return True
-            finally:
-                if not self._is_polling:
-                    store.primary.close()
-        if self._is_polling:
-            until = min(until, clocks.monotonic() + POLL_INTERVAL)
-        while (connection := self.primary.connection) and clocks.monotonic() < until:
-            message = self.primary.ask(connection, until)
-            if message is not None and message[-1] != store.candidate:
-                return True
-        return False
-
-    def _subscribe(self, until: float) -> None:
-        connection = self.primary.connected(until)
-        if self._is_refused:
-            return
+    def listen(self, listener: Listener) -> None:
+        """Subscribe for all of the listener's elections, and poll while Redis refuses that."""
+        primary = primary_of(self.client.url)
         try:
-            channel = PREFIX + self.store.name
-            self._is_polling = not self.primary.subscribe(connection, channel, until)
-        except StoreRefused as error:
-            self._is_refused = True
-            self._is_polling = False
-            text = "%s: a key that is given back is noticed only when its time is up: %s"
-            LOG.warning(
-                text, self.store.name, error, extra=warning_named("refused_election_notices")
-            )
-            raise
+            while not primary.subscribe(CHANNELS, clocks.monotonic() + self.ttl):
+                listener.poll(self._ended_terms)
+            listener.begin()
+            while (connection := primary.connection) is not None:
+                message = primary.ask(connection, clocks.monotonic() + LONGEST_WAIT)
+                if message is not None:
+                    *_, channel, candidate = message
+                    listener.released(channel.removeprefix(PREFIX), candidate)
+        finally:
+            primary.close()
+
+    def _ended_terms(self, names: list[str]) -> dict[str, int]:
+        calls = [Call(name, "holder", self.candidate, 0) for name in names]
+        until = clocks.monotonic() + self.ttl / DEADLINES_PER_TTL
+        replies = self.client.ask(partial(self._call_each, calls), until)
+        return {
+            name: reply.token
+            for name, reply in zip(names, replies, strict=True)
+            if isinstance(reply, Reply) and not reply.holder
+        }
+
+    # These methods run in the worker that has the connection.
+
+    def _call_all(self, primary: "Primary", job: Job) -> list[Reply | StoreError]:
+        return self._call_each(job.values, primary, job)
+
+    def _call_each(
+        self, calls: Sequence[Call], primary: "Primary", job: Job
+    ) -> list[Reply | StoreError]:
+        needs_info = calls[0].what in ("acquire", "holder")
+        connection = (primary.inspected if needs_info else primary.connected)(job.until)
+        server = connection.info.get("run_id", "")
+        seconds = int(connection.info.get("uptime_in_seconds", 0))
+        uptime = max(0, seconds - 1) * MICROSECONDS  # the seconds may be rounded up
+        ttl = round(self.ttl * MICROSECONDS)
+        commands = [
+            ("EVAL", SCRIPT, 1, PREFIX + name, what, candidate, server, ttl, token, uptime)
+            for name, what, candidate, token in calls
+        ]
+        sent = self.now()
+        results: list[Any] = primary.ask_each(connection, job.until, commands)
+        return [one if isinstance(one, StoreError) else Reply(sent, *one) for one in results]
+
+
+def _check_settings(primary: "Primary", job: Job) -> None:
+    warn_of_risks(primary.risks(primary.inspected(job.until), job.until), primary.where)

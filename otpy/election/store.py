@@ -11,7 +11,7 @@ keep secrets out of its messages.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, TypeVar
 
@@ -43,6 +43,8 @@ POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node kn
 class Store(ABC, Generic[S]):
     """The requests of one candidate."""
 
+    _otpy_needs_thread: ClassVar[bool] = True  # False if its methods wait only for messages
+
     @abstractmethod
     def acquire(self, session: S | None, timeout: float) -> Acquired[S] | Taken[S]:
         """Try to become the holder, with what the last ``acquire`` left in the store."""
@@ -66,6 +68,8 @@ class Store(ABC, Generic[S]):
 
 class Watch(ABC):
     """The wait for a change. It runs in a process of its own and may block."""
+
+    _otpy_needs_thread: ClassVar[bool] = True  # False if ``wait`` waits only for messages
 
     @abstractmethod
     def wait(self, seconds: float) -> bool:
@@ -149,6 +153,7 @@ class StoreElection(ABC):
     least_ttl: ClassVar[float] = 1.0
     is_local: ClassVar[bool] = False  # whether this node knows the holder without a connection
     remembers_leader: ClassVar[bool] = True  # False if ``election.call`` must ask at each attempt
+    _otpy_is_spread: ClassVar[bool] = False  # whether it was made with ``spread=True``
 
     name: str
 
@@ -171,6 +176,16 @@ class StoreElection(ABC):
     def seconds(self) -> float:
         """The ttl; infinite for an election that has no field ``ttl``."""
         return float(getattr(self, "ttl", "inf"))
+
+    @property
+    def _otpy_kind(self) -> str:
+        """The kind of store, for listings."""
+        return type(self).__name__.removesuffix("Election").lower()
+
+    @property
+    def _otpy_address(self) -> Hashable:
+        """What is equal for elections on the same server, or None if that is not known."""
+        return None
 
     @abstractmethod
     def store(self, candidate: str, now: Now) -> Store[Any]:

@@ -1,0 +1,164 @@
+"""The requests that wait for a connection, in the order in which they get one."""
+
+import heapq
+import itertools
+import math
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from otpy._system import clocks
+from otpy.election._shared.service import Question
+
+LOCK_WAIT = 0.1  # seconds for which a statement may wait for a lock, divided among all waiting jobs
+MAX_BATCH = 2_000  # requests in one job
+SMALL_BATCH = 50  # requests of a failed batch that are repeated one by one, at most
+GATHER_TIME = 0.05  # seconds for which a renewal waits for others, at most
+GATHER_SHARE = 0.03  # the share of its time that it may spend on that
+# The share of its time that a request must have left after it has waited behind others. If it were
+# sent with less, it would miss its deadline, and that would close the connection.
+LEAST_SHARE = 0.25
+# The share of a job's time that the server may spend on a statement. The server then reports a
+# timeout before the connection is given up, and a batch has time left to be split.
+STATEMENT_SHARE = 0.9
+BATCH_SHARE = 0.25
+
+# Runs a job on a connection, and returns a result for each of the job's requests.
+Run = Callable[[Any, "Job"], Sequence[Any]]
+
+
+@dataclass(eq=False, slots=True)
+class Request(Question):
+    """A request of a candidate. Waiting requests with the same ``batch`` share one ``run``."""
+
+    candidate: str
+    run: Run
+    until: float
+    batch: Hashable = None
+    value: Any = None
+    is_renewal: bool = False
+    began: float = field(default_factory=clocks.monotonic)
+    is_sent: bool = False
+
+    @property
+    def timeout(self) -> float:
+        """The seconds that the request had at its beginning."""
+        return self.until - self.began
+
+
+@dataclass(eq=False, slots=True)
+class Job:
+    """The requests that a connection runs at once."""
+
+    requests: list[Request]
+    is_renewal: bool = False
+    not_before: float = 0.0
+    lock_wait: float = LOCK_WAIT
+
+    @property
+    def values(self) -> list[Any]:
+        """The value of each request."""
+        return [request.value for request in self.requests]
+
+    @property
+    def until(self) -> float:
+        """The deadline, by the monotonic clock."""
+        return max(request.until for request in self.requests)
+
+    @property
+    def statement_time(self) -> float:
+        """The seconds for which the server may work on one statement."""
+        share = STATEMENT_SHARE if len(self.requests) == 1 else BATCH_SHARE
+        return share * (self.until - clocks.monotonic())
+
+
+class Jobs:
+    """The jobs of one pool that have no connection yet.
+
+    Renewals go first. Among the other jobs, the earliest deadline goes first, so that a takeover
+    that has begun is finished before the next one begins.
+    """
+
+    def __init__(self, is_alive: Callable[[Request], bool]) -> None:
+        self.answered_at = -math.inf  # when the server has last answered
+        self._is_alive = is_alive
+        self._renewals: list[tuple[float, int, Job]] = []
+        self._others: list[tuple[float, int, Job]] = []
+        self._open: dict[Hashable, Job] = {}  # the batches that further requests can join
+        self._numbers = itertools.count()
+
+    def add(self, request: Request, expects_others: bool) -> None:
+        """Add a request to its batch, or as a new job."""
+        job = self._open.get(request.batch)
+        if job is not None and len(job.requests) < MAX_BATCH:
+            job.requests.append(request)
+            return
+        job = Job([request], request.is_renewal)
+        if request.is_renewal and expects_others:
+            job.not_before = request.began + min(GATHER_TIME, GATHER_SHARE * request.timeout)
+        if request.batch is not None:
+            self._open[request.batch] = job
+        self._push(job)
+
+    def split(self, job: Job) -> None:
+        """Add the requests of a failed batch again, in smaller batches.
+
+        A request that is alone now may be the one at fault, so it loses the rank of a renewal.
+        """
+        count = len(job.requests)
+        size = math.isqrt(count) if count > SMALL_BATCH else 1
+        for first in range(0, count, size):
+            requests = job.requests[first : first + size]
+            self._push(Job(requests, job.is_renewal and size > 1))
+
+    def next(self, now: float, only_renewals: bool) -> Job | None:
+        """Return the job whose turn it is, and leave it in place."""
+        renewal = self._first(self._renewals, now)
+        if renewal is not None and renewal.not_before <= now:
+            return renewal
+        return None if only_renewals else self._first(self._others, now)
+
+    def take(self, job: Job, now: float) -> None:
+        """Remove the job that ``next`` has returned, because a connection runs it."""
+        self._pop(self._renewals if job.is_renewal else self._others)
+        job.requests = [request for request in job.requests if self._is_useful(request, now)]
+        job.lock_wait = LOCK_WAIT / (1 + len(self._renewals) + len(self._others))
+        for request in job.requests:
+            request.is_sent = True
+
+    def take_all(self) -> Iterator[Request]:
+        """Remove all jobs, and yield their requests."""
+        for heap in (self._renewals, self._others):
+            while heap:
+                yield from self._pop(heap).requests
+
+    def gathering_time(self, now: float) -> float | None:
+        """Return the seconds until the next batch of renewals is complete, if there is one."""
+        left = self._renewals[0][0] - now if self._renewals else 0.0
+        return left if left > 0 else None
+
+    def _push(self, job: Job) -> None:
+        if job.is_renewal:
+            heapq.heappush(self._renewals, (job.not_before, next(self._numbers), job))
+        else:
+            heapq.heappush(self._others, (job.until, next(self._numbers), job))
+
+    def _pop(self, heap: list[tuple[float, int, Job]]) -> Job:
+        job = heapq.heappop(heap)[2]
+        if self._open.get(batch := job.requests[0].batch) is job:
+            del self._open[batch]
+        return job
+
+    def _first(self, heap: list[tuple[float, int, Job]], now: float) -> Job | None:
+        """Return the first job that somebody still waits for, and drop those before it."""
+        while heap:
+            job = heap[0][2]
+            if any(self._is_useful(request, now) for request in reversed(job.requests)):
+                return job
+            self._pop(heap)
+        return None
+
+    def _is_useful(self, request: Request, now: float) -> bool:
+        has_waited = self.answered_at > request.began
+        least = LEAST_SHARE * request.timeout if has_waited else 0.0
+        return request.until - now > least and self._is_alive(request)

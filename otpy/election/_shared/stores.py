@@ -1,0 +1,119 @@
+"""What the stores on shared connections have in common."""
+
+from abc import abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from typing import Generic, TypeVar
+
+from otpy._stores.address import Url
+from otpy._system import clocks
+from otpy.election._rows import Row, RowStore
+from otpy.election._shared.client import Busy, Client, attempts
+from otpy.election._shared.pool import Link, Locked
+from otpy.election.store import Acquired, Lost, Now, Store, StoreElection, Taken, Undecided
+from otpy.runtime._current import current
+from otpy.runtime._mistakes import warn_once
+from otpy.runtime.logger import logger
+
+LOG = logger("otpy.election")
+L = TypeVar("L", bound=Link)
+BUSY_PAUSE = 0.05  # seconds until a candidate asks again after its request has found no room
+
+
+class SharedStore(Store[int], Generic[L]):
+    """The requests of one candidate; its session is the token."""
+
+    _otpy_needs_thread = False
+
+    def __init__(
+        self,
+        election: StoreElection,
+        open_link: Callable[[Url], L],
+        url: Url,
+        candidate: str,
+        now: Now,
+    ) -> None:
+        self.name, self.ttl = election.name, election.seconds
+        self.candidate, self.now = candidate, now
+        self.client = Client(open_link, url, candidate)
+        self.seen = 0  # the greatest token
+
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
+        try:
+            return self._acquire(clocks.monotonic() + timeout)
+        except Busy:  # this is no outage, but many elections that need a leader at once
+            return Undecided(BUSY_PAUSE)
+
+    @abstractmethod
+    def _acquire(self, until: float) -> Acquired[int] | Taken[int]:
+        """Do what ``acquire`` does, by a deadline on the monotonic clock."""
+
+    def is_free(self, timeout: float) -> bool:
+        """Return whether the key has no holder."""
+        return self.holder(timeout) is None
+
+    def server_count(self) -> int:
+        return self.client.server_count
+
+
+class TableStore(SharedStore[L], RowStore):
+    """A store whose keys are the rows of an SQL table."""
+
+    has_asked = False  # whether the server has accepted a request for the row
+
+    def _acquire(self, until: float) -> Acquired[int] | Taken[int]:
+        # A follower only reads, which many can do in one statement. But its first request is a
+        # write, so that a missing right shows at the start and not at the takeover.
+        row = self.own_row(until) if self.has_asked else None
+        if row is not None and row.candidate != self.candidate:
+            self.seen = max(self.seen, row.token)
+            return Taken(row.seconds_left, token=row.token or None)
+        answer = self._take(until)
+        self.has_asked = True
+        return answer
+
+    def renew(self, session: int, timeout: float) -> float | Lost:
+        until = clocks.monotonic() + timeout
+        self.seen = max(self.seen, session)
+        for _ in attempts(until):
+            if (sent := self._renew(session, until)) is not None:
+                return sent
+            row = self.own_row(until)
+            if row is None or row.token != session:
+                return Lost("other_holder" if row and row.candidate else "key_gone")
+        raise self.locked()
+
+    def is_free(self, timeout: float) -> bool:
+        return self.own_row(clocks.monotonic() + timeout) is None
+
+    def own_row(self, until: float) -> Row | None:
+        """Return the election's row, unless its time is up."""
+        return self.read([self.name], until - clocks.monotonic()).get(self.name)
+
+    def locked(self) -> Locked:
+        """Return the error for a statement that has skipped the election's row."""
+        return Locked("another transaction keeps the election's row in otpy_elections locked")
+
+    @abstractmethod
+    def _take(self, until: float) -> Acquired[int] | Taken[int]:
+        """Try to take the row."""
+
+    @abstractmethod
+    def _renew(self, token: int, until: float) -> float | None:
+        """Return the time before the renewal, or None if the row is locked or lost."""
+
+
+def warn_of_risks(risks: Sequence[str], server: str) -> None:
+    """Warn of the settings with which a server could elect two leaders."""
+    for risk in risks:
+        text = f"an election may have two leaders, because of {server}: {risk}"
+        warn_once(current().node, "unsafe_election_database", text, LOG)
+
+
+def names_in(requests: Sequence[Sequence[str]]) -> list[str]:
+    """Return the names that the requests of a batch ask for."""
+    return list({name: None for names in requests for name in names})
+
+
+def rows_for(requests: Sequence[Sequence[str]], rows: Mapping[str, Row]) -> list[dict[str, Row]]:
+    """Return the rows that each request of a batch has asked for."""
+    return [{name: rows[name] for name in names if name in rows} for names in requests]

@@ -1,0 +1,237 @@
+"""The balancer: a process that takes part in spreading for all of a node's elections in one table.
+
+It shares the kernel scheduler with the electors and their requesters, so none of them needs a lock.
+"""
+
+import math
+from collections.abc import Hashable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from otpy import process
+from otpy.election._reports import LOG
+from otpy.election._rows import Row, RowStore
+from otpy.election._spread.bids import FIRM, PLANNED, PREFIX, node_of, wanted
+from otpy.election.store import StoreElection
+from otpy.runtime._current import current
+from otpy.runtime.problems import duration_text
+from otpy.runtime.spawning import launch
+from otpy.terms._doubling import Doubling
+from otpy.terms.errors import StoreError
+from otpy.terms.names import pid_to_stored
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
+
+if TYPE_CHECKING:
+    from otpy.election._elector import Elector
+
+INTERVAL = 0.5  # seconds between two reads of the table
+INTERVAL_PER_ELECTION = 0.0005  # seconds that each election adds, because it makes a read dearer
+JITTER = 0.2  # the share by which an interval varies, so that two nodes do not keep colliding
+REQUEST_TIMEOUT = 2.0  # seconds
+BID_INTERVALS = 4  # intervals for which a bid lasts
+GROWTH = 1.1  # the factor by which a node's candidates may grow in an interval once it has started
+TRIAL_TIME = 10.0  # seconds after its start within which a worker's end counts against the node
+FAILURE_PAUSES = Doubling(60.0, 3600.0)  # seconds in which a node bids for nothing after that
+# A leader that has no ``spread=True`` ignores bids. After the first of these times, the bidder
+# takes from other nodes instead, until that leader's term ends or the second time is over.
+PATIENCE = 15.0
+IGNORING_TIME = 300.0
+
+
+class Asked(NamedTuple):
+    """When a bid became firm, and the term that it should end."""
+
+    since: float
+    holder: str
+    token: int
+
+
+class Balancers(dict[Hashable, "Balancer"]):
+    """The balancers of one node, by table. They outlive restarts, to remember failures."""
+
+
+def balancer_of(election: StoreElection) -> "Balancer":
+    """Return the current node's balancer for the table of an election."""
+    balancers = current().node.own(Balancers)
+    key = election._otpy_address, getattr(election, "schema", None)
+    return balancers.get(key) or balancers.setdefault(key, Balancer(key))
+
+
+class Balancer:
+    """What a node knows and wants. Elections are known by the name of their key in the store."""
+
+    def __init__(self, key: Hashable) -> None:
+        self.key = key
+        self.node = current().node
+        self.me = node_of(pid_to_stored(current().pid))
+        self.pid: Pid | None = None
+        self.stores: dict[Elector, RowStore] = {}
+        self.last_count = 0  # of the elections that it could bid for at the latest read
+        self.nodes = {self.me}  # those that lead or bid
+        self.last_holders: dict[str, str] = {}
+        self.led: dict[str, Elector] = {}
+        self.taking: set[str] = set()  # the elections whose keys it is taking right now
+        self.asked: dict[str, Asked] = {}
+        self.trials: set[str] = set()  # the elections whose workers have only just moved here
+        self.started_at: dict[str, float] = {}  # when it first saw that a worker had started
+        self.failed: set[str] = set()
+        self.pause = 0.0
+        self.paused_until = -math.inf
+
+    @property
+    def interval(self) -> float:
+        """The seconds between two reads of the table."""
+        return INTERVAL + INTERVAL_PER_ELECTION * len(self.stores)
+
+    @property
+    def is_paused(self) -> bool:
+        """True for some time after a worker has failed here."""
+        return self.node.clock.now() < self.paused_until
+
+    def has_room(self, name: str) -> bool:
+        """Return whether the node would stay within its share if an election's leader has left."""
+        staying = self.nodes - {self.last_holders.get(name)} | {self.me}
+        share = math.ceil(len(self.stores) / len(staying))
+        return not self.is_paused and len(self.led) + len(self.taking) < share
+
+    # What electors report.
+
+    def add(self, elector: "Elector", store: RowStore) -> None:
+        """Add a candidate."""
+        self.stores[elector] = store
+        if self.pid is None:
+            self.pid = launch(current(), "kernel", self._run)[0].pid
+
+    def remove(self, elector: "Elector") -> None:
+        """Remove a candidate that has ended."""
+        del self.stores[elector]
+        if not self.stores and self.pid is not None:
+            process.exit(self.pid, KILL)
+            self.pid, self.last_count = None, 0
+            if not self.pause:
+                del self.node.own(Balancers)[self.key]
+
+    def term_began(self, elector: "Elector") -> None:
+        """Note that a candidate leads."""
+        name = self.stores[elector].name
+        self.led[name] = elector
+        self.taking.discard(name)
+        if self.asked.pop(name, None) is not None:
+            self.trials.add(name)
+
+    def term_ended(self, elector: "Elector", has_failed: bool) -> None:
+        """Note that a term is over. It ``has_failed`` if its own code has ended it."""
+        name = self.stores[elector].name
+        self.led.pop(name, None)
+        self.started_at.pop(name, None)
+        if name in self.trials and has_failed:
+            self.failed.add(name)
+            if not self.is_paused:
+                self.pause = FAILURE_PAUSES.after(self.pause)
+                self.paused_until = self.node.clock.now() + self.pause
+                LOG.warning(
+                    "%s asks for no more elections for %s, because the leader of %r has ended "
+                    "soon after it moved here",
+                    self.node.name,
+                    duration_text(self.pause),
+                    elector.name,
+                )
+        self.trials.discard(name)
+
+    # The process.
+
+    def _run(self) -> None:
+        while True:
+            process.sleep(self.interval * (1 + JITTER * (self.node.entropy.random() - 0.5)))
+            with suppress(StoreError):  # the candidates' own requests fail too, and are reported
+                self._balance(next(iter(self.stores.values())))
+
+    def _balance(self, store: RowStore) -> None:
+        """Read the table, ask leaders to make way, and write this node's bids."""
+        names = {one.name for one in self.stores.values()}
+        rows = store.read([*names, *(PREFIX + name for name in names)], REQUEST_TIMEOUT)
+        held = {name: rows[name] for name in names if name in rows and rows[name].candidate}
+        bids = {name: rows[PREFIX + name] for name in names if PREFIX + name in rows}
+        holders = {name: node_of(row.candidate) for name, row in held.items()}
+        bidders = {name: node_of(row.candidate) for name, row in bids.items()}
+        self.nodes = {self.me, *holders.values(), *bidders.values()}
+        self.last_holders = {
+            name: holders.get(name, self.last_holders.get(name, "")) for name in names
+        }
+        is_proven = self._check_workers()
+        chosen = self._choose(names, held, holders, bidders)
+        for name, elector in list(self.led.items()):
+            is_wanted = name in bids and bids[name].token == FIRM and bidders[name] != self.me
+            if is_wanted and name not in chosen:
+                elector.make_way()
+        standing = {name for name in chosen if bidders.get(name) == self.me}
+        firm = standing if is_proven else self._trial_bids(standing, holders)
+        for name in firm & held.keys() - self.led.keys():
+            asked = Asked(self.node.clock.now(), holders[name], held[name].token)
+            self.asked.setdefault(name, asked)
+        withdrawn = {name for name, bidder in bidders.items() if bidder == self.me} - chosen
+        self._write(store, chosen, firm, withdrawn)
+
+    def _check_workers(self) -> bool:
+        """End the trials that have passed. Return whether a worker has run since the last read."""
+        now, is_proven = self.node.clock.now(), bool(self.started_at)
+        for name, elector in self.led.items():
+            if (term := elector.held_term()) is not None and term.has_begun and not term.is_over:
+                self.started_at.setdefault(name, now)
+        for name in list(self.trials):
+            if now - self.started_at.get(name, now) >= TRIAL_TIME:
+                self.trials.remove(name)
+                self.failed.discard(name)
+        return is_proven
+
+    def _choose(
+        self,
+        names: set[str],
+        held: Mapping[str, Row],
+        holders: Mapping[str, str],
+        bidders: Mapping[str, str],
+    ) -> set[str]:
+        """Return the elections for which the node bids."""
+        ready = {
+            store.name
+            for elector, store in self.stores.items()
+            if store.name in names and elector.claim is not None and elector.claim.may_lead()
+        }
+        is_starting, self.last_count = len(ready) > GROWTH * self.last_count, len(ready)
+        ignoring = self._ignoring_nodes(held, bidders)
+        if is_starting or self.is_paused:
+            return set()
+        movable = {name: holders.get(name) for name in ready if holders.get(name) not in ignoring}
+        return wanted(self.me, movable, bidders, self.failed)
+
+    def _ignoring_nodes(self, held: Mapping[str, Row], bidders: Mapping[str, str]) -> set[str]:
+        """Forget the bids that are settled, and return the nodes that have ignored another."""
+        now, nodes = self.node.clock.now(), set[str]()
+        for name, asked in list(self.asked.items()):
+            waited = now - asked.since
+            is_open = name not in held or held[name].token == asked.token
+            if is_open and PATIENCE < waited < IGNORING_TIME and name in held:
+                nodes.add(asked.holder)
+            elif not (is_open and waited <= PATIENCE and bidders.get(name) == self.me):
+                del self.asked[name]
+        return nodes
+
+    def _trial_bids(self, standing: set[str], holders: Mapping[str, str]) -> set[str]:
+        """Return one bid for each other node, because no worker has started on this one yet."""
+        if self.led:
+            return standing & self.asked.keys()
+        by_preference = sorted(
+            standing, key=lambda name: (name in self.asked, name not in self.failed, name)
+        )
+        return set({holders.get(name): name for name in by_preference}.values())
+
+    def _write(
+        self, store: RowStore, chosen: set[str], firm: set[str], withdrawn: set[str]
+    ) -> None:
+        candidate, seconds = f"{self.me}/0", BID_INTERVALS * self.interval
+        rows = {PREFIX + name: Row(candidate, PLANNED, 0.0) for name in withdrawn}
+        for name in chosen:
+            rows[PREFIX + name] = Row(candidate, FIRM if name in firm else PLANNED, seconds)
+        if rows:
+            store.write(rows, REQUEST_TIMEOUT)

@@ -1,0 +1,61 @@
+"""The requests of a candidate with ``spread=True``, which may leave a free key to another node."""
+
+from otpy.election._rows import RowStore
+from otpy.election._shared.client import Busy
+from otpy.election._spread.balancer import Balancer
+from otpy.election._spread.bids import PREFIX, node_of
+from otpy.election.store import Acquired, Holder, Lost, Store, Taken, Undecided
+
+CHECKS = 4  # times that a candidate looks whether the other node has taken the key
+
+
+class SpreadStore(Store[int]):
+    """A store that waits before it takes a key that should go to another node.
+
+    That is so if another node bids for the key, or if this node has its share already. The wait
+    lasts one interval of the balancer, so an election never stays without a leader.
+    """
+
+    def __init__(self, store: RowStore, balancer: Balancer) -> None:
+        self.store, self.balancer = store, balancer
+        self.has_asked = False  # whether the store has seen a request, which checks the rights
+        self.free_since: float | None = None
+
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
+        store, balancer, clock = self.store, self.balancer, self.balancer.node.clock
+        until, name = clock.now() + timeout, store.name
+        try:
+            rows = store.read([name, PREFIX + name], timeout)
+        except Busy:
+            return Undecided(balancer.interval / CHECKS)
+        row, bid = rows.get(name), rows.get(PREFIX + name)
+        if row is None:
+            is_due = (
+                balancer.has_room(name) if bid is None else node_of(bid.candidate) == balancer.me
+            )
+            self.free_since = clock.now() if self.free_since is None else self.free_since
+            if not is_due and clock.now() < self.free_since + balancer.interval:
+                return Undecided(balancer.interval / CHECKS)
+            balancer.taking.add(name)
+        elif self.has_asked and row.candidate != store.candidate:
+            self.free_since = None
+            return Taken(row.seconds_left, token=row.token or None)
+        answer = None
+        try:
+            answer = store.acquire(session, until - clock.now())
+        finally:
+            if not isinstance(answer, Acquired):
+                balancer.taking.discard(name)
+        if not isinstance(answer, Undecided):
+            self.has_asked, self.free_since = True, None
+        return answer
+
+    def renew(self, session: int, timeout: float) -> float | Lost:
+        return self.store.renew(session, timeout)
+
+    def release(self, session: int, timeout: float) -> None:
+        self.balancer.taking.discard(self.store.name)  # its term may never have begun
+        self.store.release(session, timeout)
+
+    def holder(self, timeout: float) -> Holder | None:
+        return self.store.holder(timeout)
