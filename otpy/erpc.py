@@ -35,7 +35,6 @@ from otpy.behaviours._requests import (
 from otpy.process import demonitor
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function, checked_node, listed
-from otpy.runtime.mailbox import end_position
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import Process, SpawnRequest
 from otpy.runtime.reports import reason_of
@@ -189,9 +188,7 @@ def _wait_call(
     """Make a ``call`` and wait for its outcome. Raises ``WouldBlockLoop`` in a coroutine."""
     me = current_for_blocking(what)
     deadline = deadline_of(me, timeout)
-    seen = end_position(me)  # the answer can only arrive after the messages that are there
     asked = PendingResponse(what, _ask(what, me, node, fn, args, green), KINDS, delete=True)
-    asked.seen = seen
     try:
         message = await_answer(me, asked, deadline)
     except BaseException:  # such as CancelledError
@@ -219,7 +216,6 @@ def _wait_multicall(
     outcomes: dict[Ref, Outcome] = {}
     pending = RequestIds()
     asked = PendingResponse(what, pending, KINDS, delete=True)
-    asked.seen = end_position(me)
     try:
         for name in names:
             request = _ask(what, me, name, fn, args, green)

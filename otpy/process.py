@@ -149,7 +149,14 @@ from otpy.runtime.reports import initial_call
 from otpy.runtime.resources import controlling_process, disown, own
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.spawning import spawn, spawn_link, spawn_monitor, spawn_request
-from otpy.runtime.waiting import active_monitor, check_instant, no_message, scan, sleep_until
+from otpy.runtime.waiting import (
+    active_monitor,
+    check_instant,
+    no_message,
+    scan,
+    sleep_until,
+    take_answer,
+)
 from otpy.terms.errors import (
     BadArgument,
     NoProcess,
@@ -608,7 +615,7 @@ def demonitor(ref: Ref, flush: bool = False, info: bool = False) -> bool:
             if alias is not None and held is not None and alias.mode != "explicit_unalias":
                 del me.aliases[ref]
     if held is None and flush:
-        scan(me, 0, (Down,), lambda down: down.ref == ref)
+        take_answer(me, (ref,), (Down,))
     return held is not None if info else True
 
 

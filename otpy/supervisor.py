@@ -37,7 +37,6 @@ when it is restarted, and its first start fails with "already_started".
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
@@ -110,7 +109,6 @@ from otpy.terms.errors import (
     BadArgument,
     BadChildSpec,
     BadFlags,
-    ReceiveTimeout,
 )
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import Global, Via
@@ -533,13 +531,9 @@ def _stop(child: Child, dropped: DroppedCasts) -> None:
     # If the child ended by itself just before, the mailbox has its ``Exit`` with the real reason,
     # or gets it when the child's name has been given back.
     if is_word(down.reason, NOPROC):
-        with suppress(ReceiveTimeout):
-            down = process.receive(Exit, where=lambda exit_: exit_.pid == pid, timeout=EXIT_TIMEOUT)
+        down = waiting.receive_answer((pid,), (Exit,), EXIT_TIMEOUT) or down
     process.unlink(pid)
-    try:
-        reason = waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid).reason
-    except ReceiveTimeout:
-        reason = down.reason
+    reason = (waiting.take_answer(current(), (pid,), (Exit,)) or down).reason
     if not is_word(reason, expected) and ended_badly(child, reason):
         report(child, "shutdown_error", reason, "shut down abnormally")
     else:
@@ -553,8 +547,8 @@ def _shut_down(child: Child, ref: Ref) -> Any:
     while True:
         until = min(kill_at, limits.next_check())
         timeout = None if until == inf else max(0.0, until - monotonic_time())
-        with suppress(ReceiveTimeout):
-            return process.receive(Down, where=lambda down: down.ref == ref, timeout=timeout)
+        if (down := waiting.receive_answer((ref,), (Down,), timeout)) is not None:
+            return down
         if until == kill_at:
             limits.kill(child)
             kill_at = inf

@@ -8,12 +8,12 @@ from typing import Any, Generic, Literal, TypeVar, cast, overload
 from otpy.behaviours.results import UNSET
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime.answer_index import Cursor
 from otpy.runtime.arguments import check_seconds
-from otpy.runtime.mailbox import end_position
 from otpy.runtime.names import where
-from otpy.runtime.process_state import RECEIVE, CallRequest, Process
+from otpy.runtime.process_state import CallRequest, Process
 from otpy.runtime.traces import TRACING
-from otpy.runtime.waiting import Awaiting, check_instant, scan
+from otpy.runtime.waiting import Awaiting, check_instant, take_answer, wait_for
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.handover import Failure
@@ -70,16 +70,18 @@ class RequestIds:
     Functions that change the collection return the same object, whereas OTP returns a new one.
     """
 
-    __slots__ = ("by_ref",)
+    __slots__ = ("by_ref", "cursor")
 
     def __init__(self) -> None:
         self.by_ref: dict[Ref, tuple[RequestId[Any], Any]] = {}
+        self.cursor = Cursor()
 
     def add(self, request: RequestId[Any], label: Any) -> None:
         """Add a request. Raises ``BadArgument`` if it is in the collection already."""
         if request.ref in self.by_ref:
             raise BadArgument(f"reqids_add({shown(request)}): it is in the collection already")
         self.by_ref[request.ref] = (request, label)
+        self.cursor = Cursor()
 
     def __repr__(self) -> str:
         return f"<RequestIds: {len(self.by_ref)}>"
@@ -129,8 +131,6 @@ class PendingResponse:
         self.what = what
         self.kinds = kinds
         self.delete = delete
-        self.seen = 0
-        self.taken = 0  # the process's count when ``seen`` was set
         self.reqids = source if isinstance(source, RequestIds) else None
         self.entries: dict[Ref, tuple[RequestId[Any], Any]]
         if self.reqids is not None:
@@ -157,18 +157,13 @@ class PendingResponse:
         Raises ``BadArgument`` if none can come, because the requests were answered or given up
         before, or another process sent them.
         """
-        with me.owned:  # a request leaves the monitors just before its answer arrives
-            waits = any(ref in (me.monitors or ()) for ref in self.entries)
-        if me.taken != self.taken:  # a signal handler took a message: indices have shifted
-            self.seen = 0
-            self.taken = me.taken
-        found, message, self.seen = scan(me, self.seen, self.kinds, self.is_answer)
-        if found:
-            if me.undo is not None:
-                entry = self.entries[message.ref]
-                me.undo.append(partial(self.entries.setdefault, message.ref, entry))
-            return message
-        if not waits:
+        message = self._take(me)
+        if message is None:
+            with me.owned:  # a request leaves the monitors just before its answer arrives
+                if any(ref in (me.monitors or ()) for ref in reversed(self.entries)):
+                    return None
+            message = self._take(me)
+        if message is None:
             if not me.alive:
                 me.raise_dead()  # its death cancelled the requests
             listed = ", ".join(repr(request) for request, _ in list(self.entries.values())[:3])
@@ -176,7 +171,14 @@ class PendingResponse:
                 f"{self.what}: no answer can come to {listed}: it has been taken or given up, or "
                 "another process sent the request"
             )
-        return None
+        if me.undo is not None:
+            entry = self.entries[message.ref]
+            me.undo.append(partial(self.entries.setdefault, message.ref, entry))
+        return message
+
+    def _take(self, me: Process) -> Any:
+        cursor = None if self.reqids is None else self.reqids.cursor
+        return take_answer(me, self.entries, self.kinds, cursor)
 
     def of(self, message: Any) -> tuple[RequestId[Any], Any]:
         """Return the request that a message answers, and its label.
@@ -195,11 +197,10 @@ class PendingResponse:
         """
         for request, _ in self.entries.values():
             forget(me, request)
-        found, message, _ = scan(me, 0, self.kinds, self.is_answer)
-        if found and self.reqids is None:
-            return message
-        while found:
-            found, _, _ = scan(me, 0, self.kinds, self.is_answer)
+        if self.reqids is None:
+            return self._take(me)
+        while self._take(me) is not None:
+            pass
         return None
 
 
@@ -229,21 +230,8 @@ def deadline_of(me: Process, timeout: Within) -> float | None:
 
 def await_answer(me: Process, asked: PendingResponse, deadline: float | None) -> Any:
     """Wait for an answer and return it; return None if the deadline passes before."""
-    waited = False
-    if me.mailbox and me.turn_is_over():
-        me.yield_now()
-    while True:
-        seen = end_position(me)
-        answer = asked.find(me)
-        if answer is not None:
-            return answer
-        if deadline is not None and me.node.clock.now() >= deadline:
-            if not waited:
-                me.yield_now()
-            return None
-        with Awaiting(me, asked.entries):
-            me.park(RECEIVE, deadline, seen)
-        waited = True
+    with Awaiting(me, asked.entries):
+        return wait_for(me, partial(asked.find, me), deadline)
 
 
 Labelled = tuple[Answer[Any], Any, RequestIds]

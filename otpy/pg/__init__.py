@@ -47,7 +47,7 @@ from otpy.pg._server import (
 from otpy.runtime._current import check_may_wait, current, ends_caller
 from otpy.runtime.arguments import checked_ref
 from otpy.runtime.node import Node
-from otpy.runtime.waiting import scan
+from otpy.runtime.waiting import take_answer
 from otpy.terms.errors import BadArgument, CallExit, NotRegistered, with_request
 from otpy.terms.messages import GroupJoin, GroupLeave
 from otpy.terms.names import class_wire_name, local_key
@@ -222,7 +222,7 @@ def demonitor(ref: Ref, *, scope: ScopeName = DEFAULT) -> bool:
     if pid is None:
         return False
     process.unalias(ref)
-    while scan(me, 0, (GroupJoin, GroupLeave), lambda event: event.ref == ref)[0]:
+    while take_answer(me, (ref,), (GroupJoin, GroupLeave)) is not None:
         pass
     me.node.delivery.put_message(found.pid, UpdateMonitor(pid))
     return True

@@ -51,7 +51,6 @@ from otpy.terms.errors import (
     CallExit,
     NoProcess,
     NotRegistered,
-    ReceiveTimeout,
 )
 from otpy.terms.messages import Down, Exit
 from otpy.terms.patterns import ANY, Var, clauses, exact, row_test, selected, value_test
@@ -387,12 +386,9 @@ def _dispatch_in_parallel(
 
 def _ended(pid: Pid, ref: Ref) -> Any:
     with waiting.Awaiting(current(), [ref]):
-        down: Down = process.receive(Down, where=lambda down: down.ref == ref)
+        down: Down = waiting.receive_answer((ref,), (Down,))
     if not is_word(down.reason, NORMAL):
-        try:
-            waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
-        except ReceiveTimeout:
-            pass  # it had unlinked itself before it failed
+        waiting.take_answer(current(), (pid,), (Exit,))  # none if it had unlinked itself
     return down.reason
 
 

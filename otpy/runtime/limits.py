@@ -20,8 +20,9 @@ from typing import Any, Literal, NamedTuple, get_args
 from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, may_wait, shares_thread
 from otpy.runtime._wakeups import wakes_after_unlocking
+from otpy.runtime.answer_index import remove_at
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import BYPASSING, commonest
+from otpy.runtime.mailbox import BYPASSING, commonest, newest
 from otpy.runtime.offload import wait_until
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import (
@@ -317,7 +318,8 @@ class Limit:
                 _remove(proc.held, lost[-1])
             else:
                 lost.append(self._counted.popleft())
-                _remove(proc.mailbox, lost[-1])
+                if (index := _index_of(proc.mailbox, lost[-1])) is not None:
+                    remove_at(proc, index, lost[-1])
                 proc.dropped += 1
         with self.lock:
             self.used -= len(lost)
@@ -413,17 +415,16 @@ class Limit:
             mailbox = proc.mailbox
             indices = range(max(0, position - proc.dropped), len(mailbox))
             index = next((index for index in indices if mailbox[index] is item), None)
-            if index is None:
+            if index is None or not remove_at(proc, index, item):
                 return False
-            del mailbox[index]
             proc.taken += 1
-            self.uncount(item)
+            self.uncount(item, len(mailbox) - index)
         self.settle()
         return True
 
-    def uncount(self, item: Any) -> None:
-        """Note that the process has taken an item from anywhere in its mailbox."""
-        if not bypasses(item) and _remove(self._counted, item):
+    def uncount(self, item: Any, behind: int) -> None:
+        """Note that the process has taken an item that had at most ``behind`` newer ones."""
+        if not bypasses(item) and _remove(self._counted, item, len(self._counted) - behind - 1):
             self._freed += 1
 
     def uncount_first(self, item: Any) -> None:
@@ -489,13 +490,21 @@ class Limit:
         self.proc.node.delivery.remote_limits.closed(self)
 
 
-def _remove(items: deque[Any], item: Any) -> bool:
-    """Remove the first occurrence of an object, without comparing any; return whether it was in."""
-    for index, one in enumerate(items):
+def _index_of(items: deque[Any], item: Any, earliest: int = 0) -> int | None:
+    """Return the first index of an object, which is not before ``earliest``, comparing none."""
+    start = earliest if earliest > len(items) // 2 else 0  # a deque is quick only at its ends
+    for index, one in enumerate(newest(items, len(items) - start) if start else items, start):
         if one is item:
-            del items[index]
-            return True
-    return False
+            return index
+    return None
+
+
+def _remove(items: deque[Any], item: Any, earliest: int = 0) -> bool:
+    """Remove the object that ``_index_of`` finds; return whether it was in."""
+    index = _index_of(items, item, earliest)
+    if index is not None:
+        del items[index]
+    return index is not None
 
 
 def described(proc: Process) -> str:

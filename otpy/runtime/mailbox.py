@@ -89,6 +89,11 @@ def queued(proc: Process, most: int | None = None) -> list[Any]:
         return [*_read(proc.held or deque(), most), *_read(proc.mailbox, most)][:most]
 
 
+def newest(items: deque[Any], most: int) -> list[Any]:
+    """Return the last ``most`` items of a queue in their order, without passing over the others."""
+    return _read(items, most, reversed)[::-1]
+
+
 def _read(items: deque[Any], most: int | None, order: Callable[[Any], Any] = iter) -> list[Any]:
     while True:
         try:
@@ -160,14 +165,14 @@ def take_all(proc: Process, wanted: Callable[[Any], bool], start: int = 0) -> tu
     """
     found: list[Any] = []
     with proc.owned:
-        mailbox = proc.mailbox
+        mailbox, proc.answers = proc.mailbox, None
         newer = list(mailbox.pop() for _ in range(len(mailbox) - max(0, start - proc.dropped)))
         for item in reversed(newer):
             (found if wanted(item) else mailbox).append(item)
         proc.taken += 1
         if proc.limit is not None:
             for item in found:
-                proc.limit.uncount(item)
+                proc.limit.uncount(item, len(newer))
         end = end_position(proc)
     if proc.limit is not None:
         proc.limit.settle()

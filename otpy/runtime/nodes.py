@@ -9,7 +9,6 @@ any kind of process. In a coroutine they raise ``WouldBlockLoop`` before they do
 from collections.abc import Callable
 from typing import Any, Literal
 
-from otpy.process import receive
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime._replies import exchange
 from otpy.runtime.arguments import check_flag, check_function, check_seconds
@@ -21,7 +20,7 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.reports import function_name
 from otpy.runtime.spawning import kind_of, launch, spawn_request
 from otpy.runtime.view import View, viewing
-from otpy.runtime.waiting import Awaiting
+from otpy.runtime.waiting import Awaiting, receive_answer
 from otpy.terms.errors import BadArgument, NotDistributed, ProcessExit
 from otpy.terms.messages import SpawnReply
 from otpy.terms.names import NODE_EXPECTED, At, is_node_name
@@ -274,7 +273,7 @@ def _spawn(
         return order.carry_out(me)
     ref = order.send()
     with Awaiting(current(), [ref]):
-        return order.settle(me, receive(SpawnReply, where=lambda reply: reply.ref == ref))
+        return order.settle(me, receive_answer((ref,), (SpawnReply,)))
 
 
 class NodeSpawn:

@@ -1,13 +1,25 @@
 """The parts of ``process`` that other modules of otpy use to wait and to receive."""
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Collection, Container, Iterable
 from functools import partial
 from itertools import islice
 from typing import Any
 
-from otpy.runtime._current import current
+from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime.answer_index import (
+    Cursor,
+    Key,
+    give_back,
+    is_answer,
+    message_of,
+    remove_at,
+    updated_index,
+    version_of,
+)
+from otpy.runtime.arguments import check_timeout
+from otpy.runtime.mailbox import end_position
 from otpy.runtime.marks import expects_exit
-from otpy.runtime.process_state import REPLY, Monitor, Process, Timed
+from otpy.runtime.process_state import RECEIVE, REPLY, Monitor, Process, Timed
 from otpy.runtime.threads import HAS_GIL
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.pid import Ref
@@ -15,6 +27,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_a, is_instant, type_of
 
 READ_SINGLY = 64  # the first messages of a mailbox, read one at a time; later ones in batches
+MAX_UNINDEXED = 8  # messages of a mailbox that a search for an answer reads without an index
 
 
 def check_instant(value: object) -> None:
@@ -86,16 +99,14 @@ def scan(
             with proc.owned:
                 some = list(islice(mailbox, seen, 2 * seen))
         for item in some:
-            if type(item) is Timed:
-                item = item.message
-            matches = _matches(item, types, where)
+            message = item.message if type(item) is Timed else item
+            matches = _matches(message, types, where)
             if proc.taken != taken:  # ``where`` or a signal handler took a message
                 return scan(proc, 0, types, where)
             if matches:
-                with proc.owned:
-                    del mailbox[seen]
-                    proc.taken += 1
-                return True, item, seen
+                if _remove(proc, item, seen):
+                    return True, message, seen
+                return scan(proc, 0, types, where)
             seen += 1
     return False, None, seen
 
@@ -130,14 +141,85 @@ def _take(proc: Process, item: Any, position: int) -> bool:
         with proc.owned:
             older += islice(proc.mailbox, max(0, position - proc.dropped))
     if proc.limit is None:
-        with proc.owned:
-            del proc.mailbox[len(older)]
-            proc.taken += 1
+        if not _remove(proc, item, position - proc.dropped):
+            return False
     elif not proc.limit.take(item, position):
         return False
     if proc.undo is not None:
         proc.undo.append(partial(proc.put_back, item, older))
     return True
+
+
+def _remove(proc: Process, item: Any, index: int) -> bool:
+    with proc.owned:
+        is_removed = remove_at(proc, index, item)
+        proc.taken += is_removed
+    return is_removed
+
+
+def take_answer(
+    proc: Process, keys: Collection[Key], types: tuple[type, ...], cursor: Cursor | None = None
+) -> Any:
+    """Take the oldest answer with one of the keys and types, or return None, without yielding.
+
+    The cost does not depend on the other messages: see ``answer_index.py``.
+    """
+    if not proc.mailbox:
+        return None
+    if len(proc.mailbox) > MAX_UNINDEXED:
+        is_valid, position, item = _look_up(proc, keys, types, cursor or Cursor())
+        if is_valid and item is None:
+            return None
+        if is_valid and _take(proc, item, position):
+            return message_of(item)
+    return scan(proc, 0, types, lambda message: is_answer(message, keys, types))[1]
+
+
+def _look_up(
+    proc: Process, keys: Collection[Key], types: tuple[type, ...], cursor: Cursor
+) -> tuple[bool, int, Any]:
+    """Return whether the mailbox has stayed as it was, and the answer's position and item."""
+    with proc.owned:
+        version = version_of(proc)
+        index = updated_index(proc)
+        try:
+            at = index.find(proc.mailbox, keys, types, cursor)
+            position, item = (0, None) if at is None else (proc.dropped + at, proc.mailbox[at])
+        except IndexError:  # a signal handler or a destructor has taken a message
+            return False, 0, None
+        return give_back(proc, index, version), position, item
+
+
+def receive_answer(
+    keys: Collection[Key],
+    types: tuple[type, ...],
+    timeout: float | None = None,
+    cursor: Cursor | None = None,
+) -> Any:
+    """Wait as ``process.receive`` does for what ``take_answer`` takes; None after ``timeout``."""
+    timeout = check_timeout(timeout)
+    me = current() if timeout == 0 else current_for_blocking("process.receive")
+    deadline = None if timeout is None else me.node.clock.now() + timeout
+    return wait_for(me, partial(take_answer, me, keys, types, cursor), deadline)
+
+
+@expects_exit
+def wait_for(me: Process, take: Callable[[], Any], deadline: float | None) -> Any:
+    """Call ``take`` whenever messages arrive, until it returns one; None at ``deadline``."""
+    waited = False
+    if me.mailbox and me.turn_is_over():
+        me.yield_now()
+    while True:
+        taken, seen = me.taken, end_position(me)
+        if (message := take()) is not None:
+            return message
+        if deadline is not None and me.node.clock.now() >= deadline:
+            if not waited:
+                me.yield_now()  # a polling process must yield, or the sender never runs
+            return None
+        if me.taken == taken:  # else a signal handler took a message, and ``seen`` is too large
+            me.park(RECEIVE, deadline, seen)
+            waited = True
 
 
 def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:

@@ -70,9 +70,9 @@ In a deploy, the tasks must finish within the server's time to stop. In a durabl
 saved task (``horde.start_task``) instead, which runs again if it is interrupted.
 """
 
-from collections.abc import Callable, Container, Coroutine, Iterable
+from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
-from typing import Any, Final, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 from otpy import process
 from otpy.behaviours.child_spec import ChildSpec
@@ -81,6 +81,7 @@ from otpy.behaviours.results import Done, Exited
 from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime._watch.debugger import postponed
+from otpy.runtime.answer_index import Cursor
 from otpy.runtime.arguments import check_function, check_timeout
 from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.process_state import Process
@@ -88,7 +89,7 @@ from otpy.runtime.waiting import active_monitor
 from otpy.task import _process as _task
 from otpy.task._process import Task, end, own
 from otpy.task._stream import OnTaskTimeout, Options, Stream
-from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ProcessExit, ReceiveTimeout
+from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ProcessExit
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, SHUTDOWN, is_word, same_reason
@@ -99,13 +100,12 @@ from otpy.terms.values import (
     Iterated,
     Seconds,
     in_seconds,
-    is_tuple,
     is_whole,
 )
 
 A = TypeVar("A")
 T = TypeVar("T")
-NOTHING: Final[Any] = object()  # no message has come in time
+OUTCOMES = (tuple, Down)  # the types of a task's reply and of the message about its end
 OnTimeout = Literal["nothing", "ignore", "kill_task"]
 ON_TIMEOUT = ("nothing", "ignore", "kill_task")
 
@@ -202,7 +202,7 @@ def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     own(task, current_for_blocking("task.await_"))
     request = ("task", "await_", (task, timeout))
     got = _receive_or_postpone([task.ref], timeout, timeout, [task])
-    if got is NOTHING:
+    if got is None:
         _forget(task.ref)
         raise CallTimeout("timeout", request)
     if isinstance(got, Down):
@@ -226,11 +226,12 @@ def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[
     deadline = None if timeout is None else now() + timeout
     waiting = {task.ref: number for number, task in enumerate(given)}
     results: dict[int, T] = {}
+    cursor = Cursor()
     try:
         while waiting:
             left = None if deadline is None else max(0.0, deadline - now())
-            got = _receive_or_postpone(waiting, left, timeout, given)
-            if got is NOTHING:
+            got = _receive_or_postpone(waiting, left, timeout, given, cursor)
+            if got is None:
                 raise CallTimeout("timeout", request)
             if isinstance(got, Down):
                 raise CallExit(_why(got), request)
@@ -256,7 +257,7 @@ def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | N
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.yield_"))
     got = _receive([task.ref], timeout)
-    if got is NOTHING:
+    if got is None:
         return None
     result: Done[T] | Exited = _result(got, ("task", "yield_", (task, timeout)))
     return result
@@ -291,10 +292,11 @@ def yield_many(
     deadline = None if timeout is None else now() + timeout
     waiting = {task.ref: number for number, task in enumerate(given)}
     results: dict[int, Any] = {}
+    cursor = Cursor()
     while waiting and (limit is None or len(results) < limit):
         left = None if deadline is None else max(0.0, deadline - now())
-        got = _receive(waiting, left)
-        if got is NOTHING:
+        got = _receive(waiting, left, cursor)
+        if got is None:
             break
         number = waiting.pop(got.ref if isinstance(got, Down) else got[0])
         results[number] = _result(got, ("task", "yield_many", (given, timeout)))
@@ -331,7 +333,7 @@ def shutdown(
     watch = process.monitor(task.pid)
     end(task.pid, KILL if brutal else SHUTDOWN)
     down = _receive([watch], shutdown_timeout)
-    if down is NOTHING:
+    if down is None:
         process.exit(task.pid, KILL)
         down = _receive([watch], None)
     expected = KILLED if brutal else SHUTDOWN
@@ -348,7 +350,7 @@ def shutdown(
         reason = _reason_of_down(task.ref)
     process.demonitor(task.ref, flush=True)
     got = _in_mailbox(task.ref)
-    if got is not NOTHING:
+    if got is not None:
         return Done(got[1])
     if same_reason(reason, expected):
         return None
@@ -368,7 +370,7 @@ def ignore(task: Task[T]) -> Done[T] | Exited | None:
     if task.pid is None:
         raise BadArgument(f"task {shown(task)} does not have an associated task process")
     got = _in_mailbox(task.ref)
-    if got is not NOTHING:
+    if got is not None:
         result: Done[T] | Exited = _result(got, ("task", "ignore", (task,)))
         return result
     process.unlink(task.pid)
@@ -459,40 +461,27 @@ def child_spec(arg: Callable[[], Any]) -> ChildSpec:
 # Helpers for waiting.
 
 
-def _receive(refs: Container[Ref], timeout: float | None) -> Any:
-    """Return the next reply or ``Down`` of these tasks, or ``NOTHING`` if none comes in time."""
-    try:
-        with waiting.Awaiting(current(), refs):
-            return process.receive(where=_of_any(refs), timeout=timeout)
-    except ReceiveTimeout:
-        return NOTHING
+def _receive(refs: Collection[Ref], timeout: float | None, cursor: Cursor | None = None) -> Any:
+    """Return the next reply or ``Down`` of these tasks, or None if none comes in time."""
+    with waiting.Awaiting(current(), refs):
+        return waiting.receive_answer(refs, OUTCOMES, timeout, cursor)
 
 
 def _receive_or_postpone(
-    refs: Container[Ref], left: float | None, timeout: float | None, tasks: list[Task[Any]]
+    refs: Collection[Ref],
+    left: float | None,
+    timeout: float | None,
+    tasks: list[Task[Any]],
+    cursor: Cursor | None = None,
 ) -> Any:
     """Do as ``_receive``, but let the timeout for tasks of this node wait for a debugger."""
-    while (got := _receive(refs, left)) is NOTHING:
+    while (got := _receive(refs, left, cursor)) is None:
         me = current()
         is_local = all(one.pid is None or me.node.is_here(one.pid) for one in tasks)
         if not is_local or (deadline := postponed(me, timeout)) is None:
             break
         left = max(0.0, deadline - me.node.clock.now())
     return got
-
-
-def _of(ref: Ref) -> Callable[[Any], bool]:
-    """Return a test for the reply and the ``Down`` of the task with that reference."""
-    return _of_any((ref,))
-
-
-def _of_any(refs: Container[Ref]) -> Callable[[Any], bool]:
-    def check(item: Any) -> bool:
-        if is_tuple(item):
-            return len(item) == 2 and type(item[0]) is Ref and item[0] in refs
-        return type(item) is Down and item.ref in refs
-
-    return check
 
 
 def _why(down: Down) -> Any:
@@ -518,10 +507,7 @@ def _forget(ref: Ref) -> None:
 
 
 def _in_mailbox(ref: Ref) -> Any:
-    try:
-        return waiting.receive_nowait(where=_of(ref))
-    except ReceiveTimeout:
-        return NOTHING
+    return waiting.take_answer(current(), (ref,), OUTCOMES)
 
 
 def _result(got: Any, request: tuple[Any, ...]) -> Any:
@@ -540,11 +526,8 @@ def _is_active(monitor: Ref) -> bool:
 
 
 def _reason_of_down(ref: Ref) -> Any:
-    try:
-        down = waiting.receive_nowait(Down, where=lambda down: down.ref == ref)
-    except ReceiveTimeout:
-        return NOPROC
-    return down.reason
+    down = waiting.take_answer(current(), (ref,), (Down,))
+    return NOPROC if down is None else down.reason
 
 
 __all__ = [

@@ -40,6 +40,7 @@ from otpy.runtime.process_state import Cast, From, Process
 from otpy.runtime.reports import code_name
 from otpy.runtime.spawning import kind_of
 from otpy.runtime.threads import ThreadProcess
+from otpy.runtime.waiting import receive_answer
 from otpy.task._machine import StreamWindow
 from otpy.task._process import LOG, Origin, Task, end, origin, start_async, take_variables
 from otpy.terms.errors import (
@@ -48,7 +49,6 @@ from otpy.terms.errors import (
     CallTimeout,
     OtpyError,
     ProcessExit,
-    ReceiveTimeout,
     WouldBlockLoop,
 )
 from otpy.terms.messages import Down, Exit, Timeout
@@ -474,9 +474,6 @@ def _fate(monitor: Pid, ended: CallExit) -> Any:
     me = current()
     with me.owned:
         linked = me.links is not None and monitor in me.links
-    try:  # while the link exists, the exit signal is on its way
-        timeout = None if linked else 0
-        last: Exit = process.receive(Exit, where=lambda one: one.pid == monitor, timeout=timeout)
-    except ReceiveTimeout:
-        return ended.reason
-    return last.reason
+    # While the link exists, the exit signal is on its way.
+    last: Exit | None = receive_answer((monitor,), (Exit,), None if linked else 0)
+    return ended.reason if last is None else last.reason
