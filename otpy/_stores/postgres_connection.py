@@ -9,6 +9,7 @@ another connection to the server.
 
 import selectors
 import socket
+from base64 import b64encode
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property
@@ -51,6 +52,7 @@ BAD_PORT = (
     "use that host, even after a failover. Write each host as in host=db1:5432"
 )
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
+LONG_BYTES = 16_384  # from this length on, bytes are sent as base64
 IDLE = pq.TransactionStatus.IDLE
 TIMED_OUT = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
 # Since PostgreSQL 14, the server reports these parameters when a client connects.
@@ -163,12 +165,12 @@ class Connection(psycopg.Connection[Row]):
         """
         self.until = until
         try:
-            message = ";".join([psycopg.ClientCursor(self).mogrify(statements, values), *more])
-            transformer = Transformer(self)
-            if transformer.encoding != "utf-8":
-                _check_encoding(";".join(more), transformer.encoding)
+            transformer, rest = Transformer(self), ";".join(["", *more])
+            if (encoding := transformer.encoding) != "utf-8":
+                _check_encoding(rest, encoding)
+            message = b"".join([*self._bound(statements, values, encoding), rest.encode(encoding)])
             with self.lock:
-                query = Query(self.pgconn, message.encode(transformer.encoding), transformer)
+                query = Query(self.pgconn, message, transformer)
                 results = query.results(until)
             if results is None:
                 raise query.error or TimeoutError("no answer in time")
@@ -176,6 +178,15 @@ class Connection(psycopg.Connection[Row]):
         finally:
             if self.pgconn.transaction_status != IDLE:
                 self.close()
+
+    def _bound(self, sql: LiteralString, values: Mapping[str, Any], encoding: str) -> list[bytes]:
+        """Return the pieces of a message. psycopg would double long bytes, and copy them often."""
+        for name, value in values.items():
+            if type(value) is bytes and len(value) >= LONG_BYTES and f"%({name})s" in sql:
+                parts = sql.split(f"%({name})s", 1)
+                before, after = (self._bound(part, values, encoding) for part in parts)
+                return [*before, b"decode('", b64encode(value), b"', 'base64')", *after]
+        return [psycopg.ClientCursor(self).mogrify(sql, values).encode(encoding)]
 
     def send(self, statements: str) -> Query:
         """Send a query without waiting. It must be ASCII, and select only a few short rows."""

@@ -50,7 +50,7 @@ class Projection(Packing):
     """Digests one value, with the oldest names of classes and fields, and without ``leave_out``."""
 
     def __init__(self, leave_out: Collection[str], loose_dicts: bool = False) -> None:
-        super().__init__(Form.STORED)
+        super().__init__(Form.HASHED)
         self.leave_out = frozenset(leave_out)
         self.loose_dicts = loose_dicts
         self.scalars = SCALARS | frozen_classes()

@@ -20,7 +20,7 @@ reader takes the whole one, and refuses it if a part of a cycle is missing.
 import enum
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from itertools import chain, islice
 from typing import Any
 
 import msgspec
@@ -105,8 +105,8 @@ class Search:
     def __init__(self, value: Any, immutable: bool, attributes: bool = False) -> None:
         self.immutable, self.attributes = immutable, attributes
         self.kinds: dict[type, Kind | None] = {}
-        self.seen: set[int] = set()
-        self.kept: list[list[Any]] = []  # so that no id is used again
+        self.seen: dict[int, Any] = {}  # by id, in the order in which they were first met
+        self.kept: list[list[Any]] = []  # the objects in groups, so that no id is used again
         self.shared: dict[int, Any] = {}
         self.numbered: set[int] = set()
         self._search(value)
@@ -146,14 +146,15 @@ class Search:
     def _new(self, objects: list[Any]) -> list[Any]:
         """Return those of some objects that are met for the first time, and note the others."""
         self.kept.append(objects)
-        ids, seen = set(map(id, objects)), self.seen
-        if len(ids) == len(objects) and seen.isdisjoint(ids):
-            seen |= ids
+        seen, before = self.seen, len(self.seen)
+        seen.update(zip(map(id, objects), objects, strict=True))
+        if len(seen) == before + len(objects):
             return objects
+        unmet = {*islice(reversed(seen), len(seen) - before)}
         new: list[Any] = []
         for one in objects:
-            if id(one) not in seen:
-                seen.add(id(one))
+            if id(one) in unmet:
+                unmet.remove(id(one))
                 new.append(one)
             elif type_of(one) is not tuple or one:  # there is only one empty tuple
                 self.shared[id(one)] = one
@@ -208,8 +209,8 @@ def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
 class GraphPacking(Packing):
     """Packs a value whose numbered objects a ``Search`` has found."""
 
-    def __init__(self, value: Any, search: Search, attributes: bool) -> None:
-        super().__init__(Form.STORED)
+    def __init__(self, value: Any, search: Search, form: Form, attributes: bool) -> None:
+        super().__init__(form)
         self.with_attributes, self.has_cycles = attributes, False
         self.rigid: dict[int, tuple[set[int], Any]] = {}  # by the id of an attribute's value
         self.fit: set[int] = set()  # ids of numbered objects whose fields can all be packed
@@ -234,7 +235,7 @@ class GraphPacking(Packing):
 
     def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
         """Append an attribute, after a trial with all the objects that its fields lead to."""
-        trial = GraphPacking((name, value), self.search, False)
+        trial = GraphPacking((name, value), self.search, self.form, False)
         trial.holds.append([])
         for one in trial.objects:  # the list grows meanwhile
             if id(one) not in self.fit:
@@ -357,18 +358,18 @@ def post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) -
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(value: Any, is_whole: bool) -> bytes:
+def pack_shared(value: Any, form: Form, is_whole: bool) -> bytes:
     """The bytes of a value with its shared objects. Raises what ``Packing.put`` raises.
 
     Unless ``is_whole`` is true, attributes that cannot be packed are left behind.
     """
     search = Search(value, immutable=True, attributes=True)
     if not search.numbered:
-        tree = Packing(Form.STORED)
+        tree = Packing(form)
         tree.is_whole = is_whole
         tree.put(value)
         return tree.get()
-    packing = GraphPacking(value, search, True)
+    packing = GraphPacking(value, search, form, True)
     packing.is_whole = is_whole
     try:
         whole = packing.graph()
@@ -378,5 +379,5 @@ def pack_shared(value: Any, is_whole: bool) -> bytes:
         LOG.error("a value with a cycle is stored with its fields only: %s", error)
         whole = b""
     if packing.has_attributes and packing.has_cycles:
-        return GraphPacking(value, Search(value, immutable=True), False).graph(whole)
+        return GraphPacking(value, Search(value, immutable=True), form, False).graph(whole)
     return whole

@@ -10,7 +10,7 @@ from otpy import process
 from otpy._system.dates import datetime
 from otpy.behaviours._methods import MethodCall, request_name, unmarked
 from otpy.behaviours._requests import Request, Untyped
-from otpy.distribution.codec import decode, encode_stored, encode_whole
+from otpy.distribution.codec import decode, encode_hashed, encode_stored, encode_whole
 from otpy.distribution.codec._copying import copied
 from otpy.horde._api.alarms import timestamp
 from otpy.horde._api.frozen_dates import time_for_date
@@ -169,7 +169,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
         args = ()
     if type(function) is not MethodCall:
         name = _checked_name(function, args, keywords)
-        work = encode_whole((function, args, keywords), f"the task {name}")
+        work = encode_hashed((function, args, keywords), f"the task {name}")
         id_ = _new_id(loop, lambda: work)
         # A time in the past would jump the queue, and make the task look overdue.
         return _add(loop, id_, name, work, then, on_error, at=max(at, now), trace=trace)
@@ -183,7 +183,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     outcome = True, encode_stored(None)
     name = request_name(function)
     request = saved_request(function)
-    id_ = _new_id(loop, lambda: saved_request(unmarked(function)))
+    id_ = _new_id(loop, lambda: encode_hashed((unmarked(function), None), name))
     timer = Task(id_, name, b"", request, None, at, outcome=outcome, trace=trace)
     return _save(loop, timer)
 
@@ -269,7 +269,7 @@ def tell(
     at = loop.proc.node.clock.wall()
     receiver = _digest_of_key(name, identity)
     trace = saved_trace(is_delayed=False)
-    id_ = _new_id(loop, lambda: encode_whole((name, child, unmarked(request)), title))
+    id_ = _new_id(loop, lambda: encode_hashed((name, child, unmarked(request)), title))
     fields: dict[str, Any] = {"at": at, "receiver": receiver, "is_unhandled": True, "trace": trace}
     _add(loop, id_, title, work, then, on_error, **fields)
 

@@ -6,7 +6,7 @@ nothing.
 """
 
 from otpy.behaviours.child_spec import ChildSpec
-from otpy.distribution.codec import encode_released, encode_stored
+from otpy.distribution.codec import encode_hashed, encode_released, encode_stored
 from otpy.terms.errors import NotSendable
 
 
@@ -15,7 +15,7 @@ def stored_spec(spec: ChildSpec) -> bytes:
     try:
         return encode_released(spec, "child specification")
     except NotSendable:
-        return encode_stored(spec, "child specification")
+        return encode_hashed(spec, "child specification", is_whole=False)
 
 
 def named_spec(spec: ChildSpec) -> bytes | None:

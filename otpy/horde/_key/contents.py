@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache, partial
-from itertools import compress
+from itertools import compress, islice
 from types import FunctionType, MemberDescriptorType, MethodDescriptorType, ModuleType
 from typing import Any, Literal
 
@@ -156,12 +156,13 @@ def containers_in(values: Iterable[object]) -> dict[int, Any]:
     found: dict[int, Any] = {}
     level = [*values]
     while level:
-        classes = [*map(type_of, level)]
-        wanted = {cls for cls in set(classes) if kind_of(cls) not in ("value", "resource")}
-        level = [*compress(level, map(wanted.__contains__, classes))]
-        new = dict(zip(map(id, level), level, strict=True))
-        for known in new.keys() & found.keys():
-            del new[known]
-        found.update(new)
-        level = gc.get_referents(*new.values())
+        classes = set(map(type_of, level))
+        wanted = {cls for cls in classes if kind_of(cls) not in ("value", "resource")}
+        if not wanted:
+            break
+        if wanted != classes:
+            level = [*compress(level, map(wanted.__contains__, map(type_of, level)))]
+        known = len(found)
+        found.update(zip(map(id, level), level, strict=True))
+        level = gc.get_referents(*islice(reversed(found.values()), len(found) - known))
     return found
