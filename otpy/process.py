@@ -464,6 +464,9 @@ def receive(
     function checks the mailbox once, and lets other processes run if nothing matches. A green
     process that has run for a millisecond also lets others run before it takes a message.
 
+    The search begins at the oldest message, so its cost grows with the messages that it passes
+    over. ``task.await_`` and ``gen_server.receive_response`` are not slowed by such a backlog.
+
     In a coroutine, use ``await aio.receive(...)``. This function raises ``WouldBlockLoop`` there
     unless ``timeout`` is 0, and never lets other asyncio tasks run.
     """

@@ -6,11 +6,12 @@ import enum
 import socket
 from collections import Counter, OrderedDict, deque
 from random import Random
+from unittest.mock import call, patch
 
 import pytest
 
 from otpy import NotSendable, Pid
-from otpy.distribution.codec import decode, encode, encode_key, encode_stored
+from otpy.distribution.codec import decode, encode, encode_key, encode_stored, packing
 from tests.distribution.reading import read
 from tests.distribution.values import Colour, Item, Late, Order, Point
 from tests.helpers.simulations import small_and_full
@@ -98,6 +99,26 @@ def test_plain_rows_take_a_few_lines_of_python_at_most(row):
             decode(encode(rows))
         steps.append(done.steps)
     assert steps[1] <= steps[0] + 3 * len(many)
+
+
+@pytest.mark.parametrize("write", [encode, encode_stored])
+@pytest.mark.parametrize("record", [lambda text: {"text": text}, lambda text: Item(text, 1)])
+def test_records_with_long_texts_take_no_more_python_than_with_short_ones(record, write):
+    def steps(length):
+        rows = [record("a" * length) for _ in range(500)]
+        with counted() as done:
+            decode(write(rows))
+        return done.steps
+
+    steps(1)
+    assert steps(1000) <= steps(1) + 100
+
+
+def test_a_slice_with_many_values_is_divided_so_that_other_threads_get_a_turn():
+    rows = [[*range(100)] for _ in range(500)]
+    with patch.object(packing, "write", wraps=packing.write) as write:
+        assert decode(encode(rows)) == rows
+    assert call(rows) not in write.call_args_list
 
 
 @pytest.mark.parametrize(

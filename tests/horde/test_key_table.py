@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from importlib import import_module
+from unittest.mock import patch
 from uuid import UUID
 
 import pytest
@@ -302,6 +303,16 @@ def test_a_database_without_unicode_takes_any_key(db, encoding):
     db.sql(f"CREATE DATABASE {db.name}x ENCODING {encoding} LOCALE 'C' TEMPLATE template0")
     table = db.table("😀", db.server.url(database=f"{db.name}x"))
     assert table.write([put("😀"), put("😁")]) == [True, True]
+
+
+@only("postgres")
+def test_a_large_state_is_not_doubled_on_its_way_to_postgres(db, table):
+    connection = import_module("otpy._stores.postgres_connection")
+    large = put("a", state=bytes(range(256)) * 1000)
+    with patch.object(connection, "Query", wraps=connection.Query) as query:
+        assert table.write([large]) == [True]
+    assert 256_000 < max(len(one.args[1]) for one in query.call_args_list) < 1.4 * 256_000
+    assert table.load([of("a")]) == [large.row]
 
 
 @only("sqlite", "postgres", "mariadb", "mysql")

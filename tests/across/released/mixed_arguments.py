@@ -1,5 +1,6 @@
 """What ``test_arguments.py`` has its nodes do."""
 
+from hashlib import sha256
 from tempfile import TemporaryDirectory
 from unittest import mock
 
@@ -8,6 +9,11 @@ from otpy.horde._tasks.ids import DerivedIds
 from otpy.testing import eventually
 
 WAIT = 60.0
+LAMPS = [f"lamp {number:100}" for number in range(600)]  # more text than a hashed slice holds
+
+
+def ship(items):
+    pass
 
 
 class Before(GenServer):
@@ -31,8 +37,9 @@ class After(Before):
 
     @gen_server.request
     def continue_(self, sold):
-        horde.start_task(After.sell("lamp", "soon", False), after=3600)
-        horde.tell("arguments", (After, 2), After.sell("lamp", "now", False))
+        horde.start_task(After.sell(LAMPS, "soon", False), after=3600)
+        horde.tell("arguments", (After, 2), After.sell(LAMPS, "now", False))
+        horde.start_task(ship, LAMPS, after=3600)
 
 
 def start():
@@ -48,7 +55,7 @@ def sell(name, node, arguments):
 
 
 def sources_of_derived_ids():
-    """Return the bytes from which the ids of a timer and of a saved request are derived."""
+    """Return hashes of the bytes behind the ids of a timer, a saved request and a task."""
     with (
         TemporaryDirectory() as folder,
         mock.patch.object(DerivedIds, "next", autospec=True, side_effect=DerivedIds.next) as spy,
@@ -56,6 +63,6 @@ def sources_of_derived_ids():
         store = f"sqlite:///{folder}/keys.db"
         tree = supervisor.start_link([horde.child_spec(name="arguments", store=store)])
         horde.call("arguments", (After, 1), After.begin(), WAIT)
-        eventually(lambda: spy.call_count == 2, WAIT)
+        eventually(lambda: spy.call_count == 3, WAIT)
         supervisor.stop(tree)
-    return [one.args[2].hex() for one in spy.call_args_list]
+    return [sha256(one.args[2]).hexdigest() for one in spy.call_args_list]
