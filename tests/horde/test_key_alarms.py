@@ -90,7 +90,7 @@ def test_alarms_go_on_after_the_helper_processes_of_the_store_were_killed(shop):
     s.call(A, ("alarm", 6.0))
     found = find(s.sim.nodes[A], "carts")
     waker = s.sim.nodes[A].procs[found.pid].server.state.waker
-    for pid in (waker.pid, *found.storage.queue.workers):
+    for pid in (waker.pid, *(one.pid for one in found.storage.queue.workers.workers)):
         s.sim.call(A, process.exit, pid, "kill")
     s.sim.let_pass(7.0)
     assert stored(s) == {"ann": ["rung"]}

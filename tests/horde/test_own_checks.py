@@ -72,7 +72,7 @@ def queue(node, db):
 
 
 def wait_until_idle(queue):
-    eventually(lambda: all(queue.workers.values()), PATIENT)
+    eventually(lambda: not queue.workers.running, PATIENT)
 
 
 def check(queue, id_):
@@ -92,8 +92,8 @@ def on_a_thread(function, *arguments):
 
 
 def connection_of(queue):
-    [loan] = queue.loans.values()
-    return loan.table._dialect
+    [worker] = queue.workers.workers
+    return worker.table._dialect
 
 
 @contextmanager
@@ -248,7 +248,7 @@ def end_loan(queue, monkeypatch):
 def test_checks_that_arrive_during_a_loan_share_one_query(queue, end_loan):
     before = queue.answers
     others = [task.async_(check, queue, "bob") for _ in range(5)]
-    eventually(lambda: len(queue.waiting["tags"]) == 5, PATIENT)
+    eventually(lambda: len(queue.lanes["tags"].arrivals) == 5, PATIENT)
     assert end_loan() == ["1"]
     assert [task.await_(one, PATIENT) for one in others] == 5 * [["2"]]
     assert queue.answers == before + 2
@@ -257,9 +257,9 @@ def test_checks_that_arrive_during_a_loan_share_one_query(queue, end_loan):
 @LENDERS
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_connection_is_closed_only_after_its_loan(queue, end_loan, is_killed):
-    [(worker, loan)] = queue.loans.items()
-    stop = task.async_(process.exit, worker, "kill") if is_killed else task.async_(queue.close)
-    eventually(lambda: not queue.loans, PATIENT)
+    [worker] = queue.workers.workers
+    stop = task.async_(process.exit, worker.pid, "kill") if is_killed else task.async_(queue.close)
+    eventually(lambda: not queue.workers.workers, PATIENT)
     assert end_loan() == ["1"]
     task.await_(stop, PATIENT)
-    eventually(lambda: loan.table._dialect is None, PATIENT)
+    eventually(lambda: worker.table._dialect is None, PATIENT)

@@ -19,6 +19,7 @@ class SlowTable:
     """A table with one connection, whose loads wait until the test lets them end."""
 
     connections = 1
+    database = None
 
     def __init__(self):
         self.batches = SimpleQueue()
@@ -49,9 +50,9 @@ def busy(node):
 
 def test_keys_do_not_wait_for_the_lock_while_the_workers_are_busy(busy):
     queue, first = busy
-    with queue.lock:
+    with queue.workers.lock:
         second = task.async_(queue.ask, "load", Job(b"bob"))
-        eventually(lambda: queue.arrivals)
+        eventually(lambda: queue.lanes["load"].arrivals)
         queue.table.may_end.set()
         assert task.await_(first, PATIENT) == b"ann"
     assert task.await_(second, PATIENT) == b"bob"
@@ -62,7 +63,7 @@ def test_a_job_that_was_given_up_never_reaches_the_table(busy):
     job = Job(b"bob")
 
     def give_up():
-        eventually(lambda: queue.arrivals)
+        eventually(lambda: queue.lanes["load"].arrivals)
         job.finish(StoreError("given up"))
 
     task.async_(give_up)
@@ -75,7 +76,7 @@ def test_a_job_that_was_given_up_never_reaches_the_table(busy):
 
 def test_a_batch_has_one_write_for_each_key(node):
     """A successor may write while the write of a killed process still waits."""
-    queue = TableQueue(current(), None, 1)
+    lane = TableQueue(current(), SlowTable(), 1).lanes["write"]
     jobs = [Job(Write(identity, None, None, None)) for identity in (b"ann", b"bob", b"ann")]
-    queue.waiting["write"].update(dict.fromkeys(jobs))
-    assert [queue._take("write"), queue._take("write")] == [jobs[:2], jobs[2:]]
+    lane.arrivals.extend(jobs)
+    assert [lane.take(), lane.take()] == [jobs[:2], jobs[2:]]

@@ -25,7 +25,7 @@ from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
 from otpy.horde._storage.queue import TableQueue
-from otpy.horde._storage.table import Due
+from otpy.horde._storage.table import Due, is_outage
 from otpy.horde._storage.table_store import TableStore
 from otpy.runtime.problems import Problem
 from otpy.terms.errors import ReceiveTimeout, StoreError
@@ -52,6 +52,7 @@ class Waker:
         self.room = horde.task_runner.room
         self.problem = Problem(self.node, LOG, "horde_alarms", horde.name, owner=horde.pid)
         self.failure: str | None = None
+        self.has_outage = False  # True if ``failure`` concerns all hordes with this database
         self.waits_until = self.clock.now() + (0 if self.node.router is None else MEETING_TIME)
         self.pid: Pid | None = None
         self.watch = TableWatch(horde, self.waits_until, self._report)
@@ -118,6 +119,7 @@ class Waker:
                 self.swept_at = -inf
                 self.polls_at = self.clock.now() + POLL_INTERVAL
                 self.failure = f"cannot read its alarms: {error}"
+                self.has_outage = is_outage(error)
                 self._report()
             try:
                 message = process.receive(timeout=max(0.0, self.polls_at - self.clock.now()))
@@ -151,6 +153,7 @@ class Waker:
             if one.failure is not None
         )
         self.failure = next(failures, None)
+        self.has_outage = False
         self._report()
 
     def _servers(self) -> object:
@@ -288,5 +291,9 @@ class Waker:
     def _report(self) -> None:
         if (failure := self.failure or self.watch.failing) is None:
             self.problem.clear()
+            return
+        text = f"the horde {self.horde.name} {failure}"
+        if self.has_outage and (queue := self.horde.storage.queue) is not None:
+            queue.outage_log.report(self.problem, text, logging.ERROR)
         else:
-            self.problem.report(f"the horde {self.horde.name} {failure}", logging.ERROR)
+            self.problem.report(text, logging.ERROR)

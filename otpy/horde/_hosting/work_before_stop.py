@@ -23,7 +23,7 @@ from otpy.horde._key.saving import LOG
 from otpy.horde._key.tasks import KeyTasks
 from otpy.horde._routing.router import DRAIN_SHARE
 from otpy.horde._storage.early_write import EarlyWrite
-from otpy.horde._storage.queue import BATCHES
+from otpy.horde._storage.lanes import BATCHES
 from otpy.horde._tasks.runner import Run
 from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import HORDE_SHARE, LAST_CASTS_TIME, SAVING, WORK, TreeTime

@@ -69,6 +69,7 @@ from otpy.horde._routing.watch_calls import WATCH, Seen
 from otpy.horde._storage._machines.gate import Waiters
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.store import Loaded, Maybe, Refused, Rejected, Superseded, digest_of
+from otpy.horde._storage.table import is_outage
 from otpy.horde._storage.table_store import TableStore
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks.ids import DerivedIds
@@ -835,7 +836,10 @@ class DurableLoop(KeyLoop):
             # Put a database driver's multi-line error on one line.
             cause = " ".join(redacted(text).split())[:MAX_CAUSE]
             line = f"{cause}. {VIOLATION_HINT if may_be_refusal else REFUSAL_HINT}"
-        self._problem().report(line, logging.ERROR, exc_info=error.__cause__)
+        if self.has_table and is_outage(error):
+            self.table.queue.outage_log.report(self._problem(), line, logging.ERROR)
+        else:
+            self._problem().report(line, logging.ERROR, exc_info=error.__cause__)
         return text
 
     # otpy's own calls: requests with ids, watchers, and the commands of operators.

@@ -41,7 +41,7 @@ NO_OFFSET = Offset(0.0, 0.0)
 
 
 class ClockCheck:
-    """Warns once of each new offset between the clocks, across all connections of one horde."""
+    """Warns once of each new offset between the clocks, for all hordes with one database."""
 
     def __init__(self, horde: str) -> None:
         self._horde = horde

@@ -5,9 +5,11 @@ database has answered nothing for a second, checks are skipped until the databas
 request again.
 """
 
+import logging
 from collections.abc import Callable, Iterable
 from math import inf
 
+from otpy._system.thread_locks import RLock
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.queue import TableQueue
 from otpy.runtime._role import Role
@@ -46,6 +48,7 @@ class RowChecks:
         self.doubted_at = -inf  # when the latest network split or freeze may have ended
         self.cut_off_at = -inf  # when this node last noticed a freeze or lost a member
         self.exited_at = -inf  # when the OS process of another node was last seen to end
+        self.lock = RLock()  # guards ``pending`` and ``is_watching``
         self.pending: dict[Job, None] = {}
         self.is_watching = False
         self.failed_after: int | None = None  # ``queue.answers`` when a check last failed
@@ -77,7 +80,7 @@ class RowChecks:
     def _wait(self, job: Job, ask: Callable[[Job], object]) -> object:
         """Wait for a worker to run a row check, and report a problem if it fails or times out."""
         queue = self.queue
-        with queue.lock:
+        with self.lock:
             self.pending[job] = None
             was_watching, self.is_watching = self.is_watching, True
         if not was_watching:
@@ -86,20 +89,22 @@ class RowChecks:
             return ask(job)
         except StoreError as error:
             self.failed_after = queue.answers
-            self.unchecked.report(
+            queue.outage_log.report(
+                self.unchecked,
                 f"the durable servers of the horde {self.horde} answer from memory, and would "
-                f"miss the changes of another program, because {error}"
+                f"miss the changes of another program, because {error}",
+                logging.WARNING,
             )
             raise
         finally:
-            with queue.lock:
+            with self.lock:
                 del self.pending[job]
 
     def _watch(self, answers: int, silent_steps: int) -> None:
         """Set a timer that fails the pending checks if the database is silent for a second."""
 
         def step() -> None:
-            with self.queue.lock:
+            with self.lock:
                 jobs = list(self.pending)
                 self.is_watching = bool(jobs)
             steps = silent_steps + 1 if self.queue.answers == answers else 0

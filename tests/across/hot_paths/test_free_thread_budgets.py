@@ -21,7 +21,7 @@ pytestmark = [needs_free_threads, pytest.mark.otpy_leaves_processes]
 PATIENCE = 60.0  # seconds
 FAR = "a@127.0.0.1"
 # These functions only try a lock, and never wait for it.
-ONLY_TRYING = {"SchedulerPoller.serve", "TableQueue._borrow"}
+ONLY_TRYING = {"SchedulerPoller.serve", "Workers.borrow"}
 
 
 class Count(GenServer):
