@@ -303,10 +303,14 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
 
     ``store`` makes the servers durable. It is the URL of an SQLite, PostgreSQL or MySQL database,
     or a function that returns the URL. In Django, pass ``DatabaseStore()``. All nodes need the same
-    database, and each node opens at most two connections for it. The horde saves the states in the
-    table ``otpy_keys``, except for classes that have their own ``save_state``. Without this option,
-    states are kept only in memory. ``store=None`` is refused, because it usually comes from a
-    missing setting.
+    database. The horde saves the states in the table ``otpy_keys``, except for classes that have
+    their own ``save_state``. Without this option, states are kept only in memory. ``store=None`` is
+    refused, because it usually comes from a missing setting.
+
+    The hordes of a node share their connections if they have the same URL, function or Django
+    alias. One horde uses at most two connections, and any number of them use at most four. A locked
+    row delays only its own server, and a request that hangs delays only its own horde. If the
+    requests of several hordes hang at once, the others may have to wait for them to time out.
 
     ``idle_timeout`` stops a server that has had no call or cast for this long. The next request
     starts the server again, but a state that was not saved is lost. By default, idle servers keep

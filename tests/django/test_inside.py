@@ -1,5 +1,6 @@
 """Connections, transactions and settings, inside a program that has the app installed."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -71,6 +72,18 @@ def test_outside_tests_keys_are_stored_in_the_real_database(project, kind):
     assert list(billing.sql("SELECT horde, key_text FROM otpy_keys WHERE tag <> 'admitted'")) == [
         ("counters", "ann")
     ]
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_the_hordes_of_an_alias_share_their_connections(project, kind):
+    sessions = {
+        "postgres": "pg_stat_activity WHERE datname = current_database() AND query ~ 'otpy_keys'",
+        "mariadb": "information_schema.processlist WHERE db = DATABASE()",
+    }
+    query = f"SELECT count(*) - 1 FROM {sessions[kind]}"
+    program = f"import probe_tree; probe_tree.count_connections_of_hordes({query!r})"
+    output = project(kind).run("manage.py", "shell", "-c", program)
+    assert re.search(r"^connections: [1-4]$", output, re.MULTILINE), output
 
 
 @pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=LONG)])

@@ -13,6 +13,7 @@ from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
+from otpy.horde._children.outage_log import OutageLogs
 from otpy.horde._routing._machines.routes import (
     NO_LIMIT,
     REMINDER,
@@ -285,7 +286,7 @@ class Router(InternalServer[RouterState]):
             if name not in state.problems:
                 state.problems[name] = Problem(current().node, LOG, "horde_requests_wait", name)
             text = f"requests wait for {described(name, route.child)}: {_cause(route)}"
-            state.problems[name].report(text)
+            current().node.own(OutageLogs).report_delay(state.problems[name], text)
         for name in [name for name in state.problems if name not in late]:
             state.problems.pop(name).clear()
 

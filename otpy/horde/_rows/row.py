@@ -86,8 +86,9 @@ class Row:
 
     **When a row cannot be written**, the state is not saved either. A fault in one row affects only
     its own server, even if many servers were saved together. But a table that is slow for every
-    row, for example because of a trigger, slows down all classes of the horde, which share at most
-    two connections on each node.
+    row, for example because of a trigger, slows down all classes of the horde, which use at most
+    two connections on each node. If several hordes write to that table, it can also delay the rows
+    of the other hordes that share their connections.
 
     - If the function raises or the database rejects the row, the change is lost and logged. The
       caller gets ``MaybeHandled``, and the server goes on from its last saved state. An alarm or a

@@ -17,8 +17,9 @@ A *durable server* is a GenServer whose state a horde saves, and its *key* is it
 - A *snapshot* is a server's state, alarm and books after one message.
 - A *hand-off* is the data that a stopping process passes to its successor.
 - The *user's table* is a table of the application, which ``horde.Row`` keeps up to date.
-- A *worker* is a thread with a database connection. A *job* is one operation, such as a load or a
-  save, for which a process waits.
+- A *worker* is a thread with a database connection, which the hordes with that database share. A
+  *job* is one operation, such as a load or a save, for which a process waits. A *lane* holds one
+  horde's waiting jobs of one kind.
 - A *mark* is a short digest that identifies a script's file (``scripts.py``).
 - A class is *admitted* once its servers may start without a row (``admission.py``).
 - The horde's *supervisor* is the process that runs the horde on one node. Arguments and attributes

@@ -2,6 +2,7 @@
 
 from math import inf
 
+from otpy.horde._children.outage_log import OutageLogs
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._routing.key_values import KeyedChild, has_callbacks
 from otpy.horde._storage.admission import RowAdmission
@@ -33,6 +34,8 @@ class Storage:
         self.note_time = server.node.own(Subjects).time
         self.now = server.node.clock.now
         self.queue = None if table is None else TableQueue(server, table, concurrency)
+        if self.queue is not None:
+            server.node.own(OutageLogs).by_horde[self.queue.table.horde] = self.queue.outage_log
         self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
         self.turns = Turns(concurrency, self.now)
         self.names = RowNames("" if table is None else table.horde)

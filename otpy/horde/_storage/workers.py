@@ -13,10 +13,10 @@ from weakref import WeakValueDictionary
 
 from otpy import process
 from otpy._system.thread_locks import RLock
+from otpy.horde._children.outage_log import OutageLog
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.lane_order import MAX_CONNECTIONS, SLOW_TIME, LaneOrder
 from otpy.horde._storage.lanes import Client, Lane
-from otpy.horde._storage.outage_log import OutageLog
 from otpy.horde._storage.table import Table
 from otpy.runtime._ending.deadline import RECORDING
 from otpy.runtime.node import Node

@@ -8,7 +8,7 @@ from django.db import connection
 from django.http import HttpResponse
 from django.urls import path
 
-from otpy import GenServer, Global, Ok, Reply, aio, cron, gen_server, horde, process
+from otpy import GenServer, Global, Ok, Reply, aio, cron, gen_server, horde, process, task
 from otpy.django import DatabaseStore
 
 
@@ -30,6 +30,19 @@ def count_in_a_new_horde():
     try:
         return horde.call("counters", (Counter, "ann"), "add", timeout=60)
     finally:
+        gen_server.stop(pid)
+
+
+def count_connections_of_hordes(query):
+    """Keep twelve hordes busy, and print the result of a query for the number of connections."""
+    names = [f"h{number}" for number in range(12)]
+    pids = [horde.dynamic_supervisor.start_link(name=x, store=DatabaseStore()) for x in names]
+    calls = [task.async_(horde.call, x, (Counter, key), "add", 60) for x in names for key in "abc"]
+    assert task.await_many(calls, 60) == [1] * 36
+    with connection.cursor() as cursor:
+        cursor.execute(query)
+        print("connections:", cursor.fetchone()[0])
+    for pid in pids:
         gen_server.stop(pid)
 
 

@@ -3,8 +3,10 @@
 Each horde still has its own problem, so health checks and commands show all that are affected.
 """
 
+import logging
 from math import inf
 from typing import Any
+from weakref import WeakValueDictionary
 
 from otpy._system.thread_locks import RLock
 from otpy.runtime.logger import Logger
@@ -46,3 +48,26 @@ class OutageLog:
             if logged.key != problem.key:
                 problem = Problem(self._node, SILENT, kind, horde, owner=problem.owner)
             problem.report(text, level)
+
+    def explains(self, problem: Problem) -> bool:
+        """Return whether a recent outage may be the cause of a problem of another kind."""
+        since = self._node.clock.now() - RECOVERY_TIME
+        with self._lock:
+            return any(
+                at >= since for kind, (_, at) in self._logged.items() if kind != problem.key[0]
+            )
+
+
+class OutageLogs:
+    """The ``OutageLog`` of each horde of one node that has a database."""
+
+    def __init__(self) -> None:
+        self.by_horde = WeakValueDictionary[str, OutageLog]()
+
+    def report_delay(self, problem: Problem, text: str) -> None:
+        """Report that a horde is held up. During an outage, only one of the hordes logs this."""
+        log = self.by_horde.get(problem.key[1])
+        if log is not None and log.explains(problem):
+            log.report(problem, text, logging.WARNING)
+        else:
+            problem.report(text)

@@ -1,0 +1,316 @@
+"""The hordes of one node share their connections to a database, and do not hold each other up."""
+
+import logging
+import os
+import signal
+import threading
+from functools import partial
+
+import pytest
+import sqlalchemy as sa
+
+from otpy import GenServer, Ok, gen_server, horde, process, supervisor, task
+from otpy.horde._key.horde import find
+from otpy.horde._routing import router
+from otpy.horde._storage import sql, workers
+from otpy.testing import eventually
+from tests.horde.key_tables import DATABASE, only
+from tests.horde.key_tables import db as db
+
+PATIENT = 60.0  # seconds
+SERVERS = only("postgres", "mariadb", "mysql")
+NAMES = [f"h{number}" for number in range(12)]
+COUNTS = sa.Table(
+    "counts",
+    sa.MetaData(),
+    sa.Column("id", sa.String(20), primary_key=True),
+    sa.Column("total", sa.Integer),
+)
+
+
+class Counter(GenServer, green=True):
+    def init(self, key):
+        return Ok([0])
+
+    @gen_server.request
+    def add(self, state):
+        state[0] += 1
+        return state[0]
+
+    @gen_server.request(read_only=True)
+    def read(self, state):
+        return state[0]
+
+
+class ThreadCounter(Counter, green=False):
+    pass
+
+
+class RowCounter(Counter):
+    row = horde.Row(COUNTS, lambda state: {"total": state[0]})
+
+
+def start(store, names, **options):
+    """Start hordes that are not restarted. ``store()`` gives each its ``store=``."""
+    specs = {name: horde.child_spec(name=name, store=store(), **options) for name in names}
+    return supervisor.start_link(
+        [supervisor.child_spec(spec, id=name, restart="temporary") for name, spec in specs.items()]
+    )
+
+
+@pytest.fixture
+def hordes(node, db):
+    """Return a function like ``start``, whose hordes stop before the database goes."""
+    started = []
+
+    def start_hordes(store=lambda: db.store, names=NAMES, **options):
+        started.append(start(store, names, **options))
+        return started[-1]
+
+    yield start_hordes
+    for one in filter(process.alive, started):
+        supervisor.stop(one)
+
+
+def add(name, cls=Counter, key=None):
+    return horde.call(name, (cls, key or name), cls.add(), PATIENT)
+
+
+def add_everywhere(names=NAMES, cls=Counter):
+    return task.await_many([task.async_(add, name, cls) for name in names], PATIENT)
+
+
+def sessions(db, condition="TRUE"):
+    """Return the ids of the connections to the test's database."""
+    if db.kind == "postgres":
+        rows = f"pid FROM pg_stat_activity WHERE datname = '{DATABASE}'"
+        rows += " AND backend_type = 'client backend'"
+    else:
+        rows = f"id FROM information_schema.processlist WHERE db = '{db.name}'"
+    return {id_ for (id_,) in db.server.sql(f"SELECT {rows} AND {condition}")}
+
+
+def load(names, rounds=5):
+    def keep_busy(name, key):
+        for _ in range(rounds):
+            total = add(name, ThreadCounter, key)
+            assert horde.call(name, (ThreadCounter, key), Counter.read(), PATIENT) == total
+
+    busy = [task.async_(keep_busy, name, key) for name in names for key in "abc"]
+    task.await_many(busy, PATIENT)
+
+
+def problems(node, kind):
+    return {one["subject"] for one in node.problems.current() if one["kind"] == kind}
+
+
+def returning(url):
+    return lambda: url
+
+
+@SERVERS
+@pytest.mark.parametrize("form", [str, returning, partial(partial, str)])
+def test_busy_hordes_take_four_connections(db, hordes, form):
+    hordes(lambda: form(db.url))
+    load(NAMES)
+    assert 1 <= len(sessions(db)) <= 4
+    rows = db.sql("SELECT horde, count(*) FROM otpy_keys WHERE key_text LIKE '%b%' GROUP BY horde")
+    assert dict(rows).keys() == {*NAMES}
+
+
+@only("postgres")
+@pytest.mark.parametrize(("options", "most"), [({}, 2), ({"store_concurrency": 1}, 1)])
+def test_a_lone_horde_takes_no_more_than_its_limit(db, hordes, options, most):
+    hordes(names=["h0"], **options)
+    load(["h0"], 20)
+    assert len(sessions(db)) <= most
+
+
+@only("postgres")
+def test_functions_for_two_schemas_do_not_share(db, hordes):
+    db.sql("DROP SCHEMA IF EXISTS other CASCADE", "CREATE SCHEMA other")
+    db.stack.callback(db.sql, "DROP SCHEMA other CASCADE")
+    for name in ("public", "other"):
+        url = db.server.url(database=DATABASE, options=f"-csearch_path%3D{name}")
+        hordes(partial(returning, url), [name])
+        add(name)
+    for name in ("public", "other"):
+        assert db.sql(f"SELECT horde FROM {name}.otpy_keys WHERE tag <> 'admitted'") == [(name,)]
+
+
+@SERVERS
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_connections_end_with_the_hordes_that_need_them(node, db, hordes, is_killed):
+    def end(name):
+        if is_killed:
+            process.exit(find(node, name).pid, "kill")
+        else:
+            supervisor.terminate_child(top, name)
+
+    top = hordes(names=NAMES[:4])
+    load(NAMES[:4])
+    before = sessions(db)
+    end("h0")  # it has opened the first connection
+    load(NAMES[1:4])
+    assert before <= sessions(db)
+    end("h1")
+    end("h2")
+    eventually(lambda: len(sessions(db)) <= 2, PATIENT)
+    assert add("h3") == 1
+    end("h3")
+    eventually(lambda: not sessions(db), PATIENT)
+
+
+@SERVERS
+@pytest.mark.parametrize(("table", "cls"), [("otpy_keys", Counter), ("counts", RowCounter)])
+def test_locked_rows_of_most_hordes_do_not_hold_up_another(node, db, hordes, table, cls):
+    db.sql("CREATE TABLE counts (id VARCHAR(20) PRIMARY KEY, total INTEGER)")
+    hordes()
+    free, *locked = NAMES
+    add_everywhere(locked, cls)
+    lock = db.hold(f"SELECT * FROM {table} FOR UPDATE")
+    waiting = [task.async_(add, name, cls) for name in locked]
+    eventually(lambda: problems(node, "horde_store") == {*locked}, PATIENT)
+    assert [add(free, cls) for _ in range(20)] == [*range(1, 21)]
+    lock.execute("ROLLBACK")
+    assert task.await_many(waiting, PATIENT) == [2] * len(locked)
+
+
+class Trigger:
+    """Makes the writes of the keys that begin with "slow" hang until ``release``."""
+
+    def __init__(self, db):
+        self.db = db
+        db.sql("CREATE TABLE counts (id VARCHAR(20) PRIMARY KEY, total INTEGER)")
+        if db.kind == "postgres":
+            wait = """WHILE NEW.id LIKE 'slow%' AND NOT EXISTS (SELECT FROM released)
+            LOOP PERFORM pg_sleep(0.02); END LOOP"""
+            function = f"BEGIN {wait}; RETURN NEW; END"
+            db.sql(f"CREATE FUNCTION hang() RETURNS trigger AS $$ {function} $$ LANGUAGE plpgsql")
+            action, self.condition = "EXECUTE FUNCTION hang()", "wait_event = 'PgSleep'"
+        else:
+            action = f"DO IF(NEW.id LIKE 'slow%', GET_LOCK('{db.name}', 60), 0), "
+            action += f"RELEASE_LOCK('{db.name}')"
+            self.condition = "state = 'User lock'"
+            self.holder = db.hold(f"DO GET_LOCK('{db.name}', 60)")
+        db.sql("CREATE TABLE released (id INTEGER)")
+        db.sql(f"CREATE TRIGGER hang BEFORE INSERT ON counts FOR EACH ROW {action}")
+
+    def hanging(self, count):
+        """Wait until ``count`` writes hang, and return their sessions."""
+        eventually(lambda: len(sessions(self.db, self.condition)) == count, PATIENT)
+        return sessions(self.db, self.condition)
+
+    def release(self):
+        if self.db.kind == "postgres":
+            self.db.sql("INSERT INTO released VALUES (1)")
+        else:
+            self.holder.execute(f"DO RELEASE_LOCK('{self.db.name}')")
+
+
+@pytest.fixture
+def trigger(db, monkeypatch):
+    """A trigger whose writes never time out, so a horde behind them would wait for good."""
+    monkeypatch.setattr(sql, "TIMEOUT", 2 * PATIENT)
+    for name in ("BEGIN", "BEGIN_ONE"):
+        monkeypatch.setattr(sql.Postgres, name, getattr(sql.Postgres, name).replace("'4s'", "0"))
+    return Trigger(db)
+
+
+@SERVERS
+def test_a_horde_whose_writes_hang_takes_two_connections(hordes, trigger):
+    hordes()
+    waiting = []
+    for count in (1, 2, 2):
+        waiting.append(task.async_(add, "h0", RowCounter, f"slow{len(waiting)}"))
+        trigger.hanging(count)
+    assert add_everywhere(NAMES[1:], RowCounter) == [1] * 11
+    assert trigger.hanging(2)
+    trigger.release()
+    assert task.await_many(waiting, PATIENT) == [1] * 3
+
+
+@SERVERS
+def test_a_trigger_that_hangs_for_most_hordes_leaves_a_connection(db, hordes, trigger):
+    hordes()
+    waiting = [task.async_(add, name, RowCounter, f"slow {name}") for name in NAMES[1:]]
+    assert trigger.hanging(3)
+    load(["h0"])
+    trigger.release()
+    assert task.await_many(waiting, PATIENT) == [1] * 11
+    assert db.sql("SELECT count(*), sum(total) FROM counts") == [(11, 11)]
+
+
+@only("postgres")
+def test_a_frozen_session_holds_up_only_one_horde(db, hordes, monkeypatch):
+    monkeypatch.setattr(sql, "TIMEOUT", 2 * PATIENT)
+    hordes()
+    add_everywhere()
+    frozen = min(sessions(db))
+    os.kill(frozen, signal.SIGSTOP)
+    try:
+        done = []
+        waiting = [task.async_(lambda name: done.append(add(name)), name) for name in NAMES]
+        eventually(lambda: len(done) >= len(NAMES) - 1, PATIENT)
+    finally:
+        os.kill(frozen, signal.SIGCONT)
+    task.await_many(waiting, PATIENT)
+    assert done == [2] * len(NAMES)
+
+
+class Address:
+    """A function for the database's address, which fails during an outage."""
+
+    def __init__(self, db):
+        self.db = db
+        self.is_down = False
+        self.may_fail = threading.Semaphore(10**6)
+
+    def __call__(self):
+        if self.is_down:
+            self.may_fail.acquire(timeout=PATIENT)
+            raise OSError("it is away")
+        return self.db.url
+
+    def cut(self):
+        self.is_down = True
+        kill = "SELECT pg_terminate_backend({})" if self.db.kind == "postgres" else "KILL {}"
+        for one in sessions(self.db):
+            self.db.server.sql(kill.format(one))
+
+
+@only("postgres", "mariadb")
+def test_an_outage_is_logged_once_and_shown_for_each_horde(node, db, hordes, caplog, monkeypatch):
+    address = Address(db)
+    monkeypatch.setattr(router, "STALL_TIME", 1.5)
+    hordes(lambda: address)
+    add_everywhere()
+    caplog.set_level(logging.INFO, "otpy.horde")
+    caplog.clear()
+    address.cut()
+    waiting = [task.async_(add, name) for name in NAMES]
+    starting = [task.async_(add, name, Counter, "new") for name in NAMES]
+    kinds = ("horde_alarms", "horde_requests_wait", "horde_store", "horde_unchecked")
+    eventually(lambda: all(problems(node, kind) == {*NAMES} for kind in kinds), PATIENT)
+    address.is_down = False
+    assert task.await_many(waiting, PATIENT) == [2] * len(NAMES)
+    assert task.await_many(starting, PATIENT) == [1] * len(NAMES)
+    eventually(lambda: not any(problems(node, kind) for kind in kinds), PATIENT)
+    records = [one for one in caplog.records if one.name == "otpy.horde"]
+    reports = [one.problem for one in records if one.levelno > logging.INFO]
+    assert len({(one["kind"], one["subject"]) for one in reports}) == len(kinds)
+    assert sum("is resolved" in one.getMessage() for one in records) == len(kinds)
+
+
+@only("postgres")
+def test_one_failed_connection_tells_all_hordes_of_a_silent_database(node, db, hordes, monkeypatch):
+    monkeypatch.setattr(workers, "SLOW_TIME", 0.0)
+    address = Address(db)
+    address.is_down, address.may_fail = True, threading.Semaphore(0)
+    hordes(lambda: address)
+    shared = find(node, "h0").storage.queue.workers
+    eventually(lambda: len({x.client for x in (*shared.ready, *shared.running)}) == 12, PATIENT)
+    address.may_fail.release()
+    eventually(lambda: len(problems(node, "horde_alarms")) > 4, 4.0)
+    address.is_down = False
+    address.may_fail.release(100)
