@@ -107,10 +107,12 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
       ``on_error``.
 
     **Waiting for a turn.** When a node runs ``max_running_tasks`` functions, further tasks wait in
-    one queue for each function, and the queues take turns. So a payment waits for one mail to be
-    sent, and not for the whole newsletter. An interrupted task joins the end of its queue. The due
-    tasks of one server begin in the order in which you added them, unless a function's
-    ``concurrency`` holds one back. The node logs a warning when a task is a minute overdue.
+    one queue for each function. The functions take turns, and so do the servers. So a payment waits
+    for one mail to be sent, and not for the whole newsletter, and one server's burst of tasks does
+    not hold up the other servers. An interrupted task joins the end of its queue. The due tasks of
+    one server begin in the order in which you added them, unless a function's ``concurrency`` holds
+    one back. A retry does not keep its place, so use [an outbox](../outbox.md) for work that must
+    stay in order. The node logs a warning when a task is a minute overdue.
 
     A waiting task needs no process, so ``idle_timeout`` and ``max_running_keys`` may stop its
     server, which starts again when the task's turn comes, or earlier for an alarm or a timer. Every

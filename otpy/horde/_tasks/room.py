@@ -54,6 +54,12 @@ class NodeRoom:
         # The killed attempts whose threads go on, with their functions and the ids of their tasks.
         self.orphans: dict[Pid, tuple[Name, str]] = {}
 
+    def pools_after(self, own: Pool) -> list[Pool]:
+        """Return the other hordes' pools, in the order in which a freed place goes round."""
+        pools = [*self.pools.copy()]
+        index = pools.index(own) if own in pools else len(pools)
+        return pools[index + 1 :] + pools[:index]
+
 
 class Room:
     """One horde's task limits and queues. Any process of the node may call the methods."""
@@ -92,7 +98,11 @@ class Room:
         with self._changing():
             for pool in self.pools:
                 pool.leave(key)
+            before = [pool.taken for pool in self.pools]
             yield
+            for pool, taken in zip(self.pools, before, strict=True):
+                if pool.taken > taken:
+                    pool.send_to_back(key)
 
     def take(self, need: Need, tasks: int) -> bool:
         """Count one attempt with ``tasks`` tasks toward the limits; return False if at a limit."""
@@ -113,7 +123,7 @@ class Room:
 
     def free(self, name: Name, places: int, tasks: int) -> None:
         """Release capacity that ``take`` has claimed, so that waiting tasks can start."""
-        others = [pool for pool in self.shared.pools.copy() if pool is not self.functions]
+        others = self.shared.pools_after(self.functions)
         with self._changing(*others):
             self._pool(name).free(name, places, tasks)
             for pool in others:
@@ -142,7 +152,7 @@ class Room:
         """Return for each function how many tasks wait, and since when the oldest one is due."""
         with self.lock:
             queues = self.functions.queues.values()
-            return list(Wait(one.need, one.first()[0], one.tasks) for one in queues if one.tasks)
+            return list(Wait(one.need, one.oldest(), one.tasks) for one in queues if one.tasks)
 
     def tick(self) -> None:
         """Expire unused reservations, and remove idle queues. This runs once a second."""
