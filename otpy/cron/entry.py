@@ -115,7 +115,8 @@ class Entry:
       attempt's number.
     - ``timeout``: the seconds after which the job is killed, and the attempt has failed.
     - ``queue``: jobs of the same queue share a limit on how many run at once on a node. You set the
-      limit in the option ``queues`` of ``Cron``.
+      limit in the option ``queues`` of ``Cron``. Without one, a function runs at most ten times at
+      once.
     - ``isolated``: runs the job in an OS process of its own, so that ``timeout`` can stop even
       blocking code. The time for that process's imports does not count towards ``timeout``. An
       isolated job cannot use ``slot.transaction()``.

@@ -12,6 +12,7 @@ from datetime import timedelta
 from itertools import islice
 
 from otpy._system.dates import datetime
+from otpy.cron._machines.slots import Function, Limit
 from otpy.cron.database import EPOCH, instant
 from otpy.cron.ledger import Claim, Turn
 from otpy.runtime.logger import logger
@@ -44,7 +45,7 @@ class JobProblems:
         self.failures: dict[str, _Failures] = {}
         self.single_runs: dict[str, _Failures] = {}  # by job, because no entry fails twice
         self.hanging: dict[str, dict[Claim, str]] = {}  # the cause for each job, by entry
-        self.full: set[str] = set()
+        self.full: set[Limit] = set()
         self.reviewed = EPOCH  # when the successes of other nodes were last read
 
     def problem(self, kind: str, subject: str) -> Problem:
@@ -154,21 +155,30 @@ class JobProblems:
             del self.hanging[claim.name]
             problem.clear(f"{self.node.name}: {claim.id} holds up no other run any more")
 
-    def queues_stand_still(self, oldest: Mapping[str, Claim]) -> None:
-        """Report the full queues for which slots wait, each with its oldest job."""
-        for queue, claim in oldest.items():
-            self.problem(QUEUE_FULL, queue).report(
-                f"{self.node.name}: slots wait because the queue {queue} is full and none of its "
-                f"jobs ends; the oldest is {claim.id}. Raise the limit in queues=, or give the "
-                "jobs a timeout, which ends a job midway"
+    def queues_stand_still(self, oldest: Mapping[Limit, Claim]) -> None:
+        """Report the queues and functions for which slots wait, each with its oldest job."""
+        for limit, claim in oldest.items():
+            if isinstance(limit, Function):
+                cause = f"{limit.name} has reached its limit of runs and none of them ends"
+                remedy = "List its queue in queues= with a higher limit"
+            else:
+                cause = f"the queue {limit} is full and none of its jobs ends"
+                remedy = "Raise the limit in queues="
+            self.problem(QUEUE_FULL, _name_of(limit)).report(
+                f"{self.node.name}: slots wait because {cause}; the oldest is {claim.id}. "
+                f"{remedy}, or give the jobs a timeout, which ends a job midway"
             )
         self.queues_move(self.full - oldest.keys())
         self.full.update(oldest)
 
-    def queues_move(self, queues: Iterable[str]) -> None:
-        """Withdraw the reports of queues, if there are any."""
-        for queue in self.full.intersection(queues):
-            self.full.remove(queue)
-            self.problem(QUEUE_FULL, queue).clear(
-                f"{self.node.name}: the queue {queue} moves again"
-            )
+    def queues_move(self, limits: Iterable[Limit]) -> None:
+        """Withdraw the reports of queues and functions, if there are any."""
+        for limit in self.full.intersection(limits):
+            self.full.remove(limit)
+            name = _name_of(limit)
+            queue = f"of {name}" if isinstance(limit, Function) else name
+            self.problem(QUEUE_FULL, name).clear(f"{self.node.name}: the queue {queue} moves again")
+
+
+def _name_of(limit: Limit) -> str:
+    return limit.name if isinstance(limit, Function) else limit

@@ -18,14 +18,16 @@ from typing import Any
 from otpy import process
 from otpy.behaviours.isolation import TimeLimit
 from otpy.cron._machines.intervals import is_once
-from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR
+from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR, Limit
 from otpy.cron.arguments import with_arguments
+from otpy.cron.database import micros, span
 from otpy.cron.entry import Planned
 from otpy.cron.isolated_jobs import isolated_runner
 from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
 from otpy.cron.job_problems import JobProblems
 from otpy.cron.ledger import Claim, End, Ledger, State, Turn
+from otpy.cron.limits import Limits
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Effect, Slot, SlotTransaction
 from otpy.cron.stored_entries import StoredEntries
@@ -55,7 +57,6 @@ HANG_TIME = 1.0  # seconds for which a job runs, or its code runs on, before it 
 UNWIND_TIME = 0.25  # seconds for a job's code to end when a stopping ``Cron`` has killed it
 QUEUE_WAIT_TIME = 60.0  # seconds that slots wait for a queue that does not move, before a report
 
-DEFAULT_QUEUE_LIMIT = 100  # jobs that run at once on a node in a queue without a limit of its own
 MAX_REASON_LENGTH = 500  # characters of a reason in the ledger
 
 
@@ -74,6 +75,7 @@ class Running:
 
     claim: Claim
     planned: Planned
+    limits: tuple[Limit, ...]
     code: JobCode
     began: float  # by the node's clock
     body: Attempt | None = None  # None while it is held
@@ -109,6 +111,7 @@ class Jobs:
         paused: Container[str],
         stored: StoredEntries,
         ledger: Ledger,
+        limits: Limits,
         record: Callable[[End], None],
     ) -> None:
         self.node = node
@@ -122,10 +125,7 @@ class Jobs:
         self.record = record
         self.around = options.get("around")
         self.waits_for_killed = options.get("wait_for_killed", True)
-        limits = options.get("queues", {})
-        queues = {one.entry.queue for one in planned.values()}
-        queues |= {one.queue for one in stored.jobs.values()}
-        self.queues = {queue: limits.get(queue, DEFAULT_QUEUE_LIMIT) for queue in queues}
+        self.limits = limits
         self.runners: dict[str, Runner] = {}
         self.running: dict[Claim, Running] = {}
         self.monitors: dict[Ref, Running] = {}
@@ -141,14 +141,6 @@ class Jobs:
         """Return whether an attempt has its outcome, although its code may run on."""
         job = self.running.get(claim)
         return job is None or job.outcome is not None
-
-    def room(self) -> dict[str, int]:
-        """Return how many more jobs of each queue may run on this node."""
-        room = dict(self.queues)
-        for job in self.running.values():
-            if (queue := job.planned.entry.queue) in room:
-                room[queue] -= 1
-        return room
 
     @staticmethod
     def concerns(message: object) -> bool:
@@ -192,8 +184,12 @@ class Jobs:
         """Start a job in a process of its own, as soon as no code is in its way."""
         if claim in self.running:
             return
+        limits = self.stored.terms[key].limits
+        if not self.limits.take(limits):
+            self.ledger.put_back(claim, key)
+            return
         planned = self.planned.get(key) or self.stored.open[key]
-        job = Running(claim, planned, JobCode(self.me, claim), self.node.clock.now())
+        job = Running(claim, planned, limits, JobCode(self.me, claim), self.node.clock.now())
         job.declared = self.stored.job_of.get(key)
         self.running[claim] = job
         if self.code_in_the_way(job) is None:
@@ -394,6 +390,7 @@ class Jobs:
         assert job.outcome is not None
         name = job.claim.name
         del self.running[job.claim]
+        self.limits.free(job.limits)
         for timer in (job.limit_timer, job.check_timer):
             if timer is not None:
                 process.cancel_timer(timer)
@@ -401,7 +398,7 @@ class Jobs:
             self.code.remove(job.code)
         self.record_outcome(job, job.outcome)
         self.problems.hangs_no_more(job.claim)
-        self.problems.queues_move((job.planned.entry.queue,))
+        self.problems.queues_move(job.limits)
         self.start_held(name)
 
     def wait(self, seconds: float) -> None:
@@ -508,15 +505,19 @@ class Jobs:
             turn, self.paused, self.stored.without_further_runs(turn, problems.failures)
         )
         problems.review_single_runs(turn, self.stored.jobs_of)
-        still = {queue for queue, room in self.room().items() if room <= 0}
-        oldest: dict[str, Claim] = {}
+
+    def review_limits(self) -> None:
+        """Report the limits under which slots wait while no job begins or ends."""
+        since = micros(self.database.now()) - span(QUEUE_WAIT_TIME)
+        room = self.limits.room()
+        still = {limit for limit in self.ledger.backlog.awaited(since) if room[limit] <= 0}
+        oldest: dict[Limit, Claim] = {}
         for job in self.running.values():
-            oldest.setdefault(job.planned.entry.queue, job.claim)
+            for limit in job.limits:
+                oldest.setdefault(limit, job.claim)
             if self.node.clock.now() - job.began < QUEUE_WAIT_TIME:
-                still.discard(job.planned.entry.queue)
-        waiting = turn.waiting_entries(QUEUE_WAIT_TIME) if still else []
-        wanted = {one.entry.queue for one in map(self.entry, waiting) if one is not None}
-        self.problems.queues_stand_still({queue: oldest[queue] for queue in still & wanted})
+                still.difference_update(job.limits)
+        self.problems.queues_stand_still({one: oldest[one] for one in oldest if one in still})
 
     def emit(
         self, outcome: str, entry: str, slot: str, reason: str | None, job: Running | None = None

@@ -30,8 +30,8 @@ from typing import Any, NoReturn
 
 from otpy._system.dates import datetime
 from otpy.cron._machines.backlog import Backlog
-from otpy.cron._machines.slots import DIED, Terms
-from otpy.cron._tables import STORED, Row
+from otpy.cron._machines.slots import DIED, Room, Terms
+from otpy.cron._tables import REQUESTED, STORED, Row
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
 from otpy.cron.database import (
     EPOCH,
@@ -48,7 +48,8 @@ from otpy.cron.database import (
     storable,
     update_all,
 )
-from otpy.cron.open_slots import REQUESTED, Load, Settlement
+from otpy.cron.open_slots import Settlement
+from otpy.cron.survey import Load, Survey
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 
@@ -56,7 +57,8 @@ RECONNECT_TIME = 8.0  # seconds in which a healthy node finds a ledger that is b
 LEAST_GAP = 0.5  # seconds by which a transaction must be overdue to count as a gap
 MAX_STEP = 900  # entries or slots that one transaction deals with
 LATEST_FIRST = "COALESCE(started, finished, at, 0) DESC, COALESCE(at, 0) DESC, slot DESC"
-COUNTERS = ("change", "format", "id", "nodes", "start", "stored")  # rows of ``otpy_cron_number``
+# Rows of ``otpy_cron_number``.
+COUNTERS = ("change", "format", "id", "nodes", "requests", "start", "stored")
 READ_COUNTERS = (
     f"SELECT name, value FROM otpy_cron_number WHERE name IN ({', '.join('?' * len(COUNTERS))})"
 )
@@ -146,7 +148,7 @@ class Ledger:
         self.holder = holder
         self.claim_time = claim_time
         self.trusts_at = 0  # from when on the silence of another node counts
-        self.backlog: Backlog | None = None  # None if it must be read anew
+        self.survey: Survey | None = None  # None if the backlog must be read anew
         self.closed: list[Closed] = []  # by transactions that are committed; the caller empties it
         # The connections of jobs inside ``slot.transaction()``, each with the job's process.
         self.job_transactions: dict[Database, tuple[Claim, Pid | None]] = {}
@@ -155,6 +157,11 @@ class Ledger:
         self._has_failed = False
         self._unsure_claims: set[Claim] = set()
         self._unsure_closed: dict[int, list[Closed]] = {}  # by the time of their transaction
+
+    @property
+    def backlog(self) -> Backlog:
+        """The entries that are known to have waiting slots."""
+        return Backlog({}) if self.survey is None else self.survey.backlog
 
     @contextmanager
     def turn(self) -> Generator["Turn", None, None]:
@@ -169,7 +176,7 @@ class Ledger:
                 turn.is_complete = True
         except BaseException as error:
             self._has_failed |= isinstance(error, StoreError)
-            self.backlog = None
+            self.survey = None
             if turn is not None and turn.is_complete:
                 self._unsure_claims.update(turn.claimed)
                 if turn.closed:
@@ -263,8 +270,14 @@ class Ledger:
         if age < span(max(self.claim_time, self.database.request_timeout)):
             return False
         self._unsure_claims.update(turn.claimed)
-        self.backlog = None
+        self.survey = None
         return True
+
+    def put_back(self, claim: Claim, key: str) -> None:
+        """Have the next transaction undo a claim whose job has not begun."""
+        self._unsure_claims.add(claim)
+        now = micros(self.database.now())
+        self.backlog.put(key, now, now)
 
     def abandon_job_transactions(self) -> None:
         """Roll back the transactions that jobs still have open when their ``Cron`` has ended."""
@@ -472,6 +485,8 @@ class Turn:
                 for one in new
             ],
         )
+        if new:
+            self.count("requests")
         return len(new)
 
     def finish(self, end: End) -> bool:
@@ -546,7 +561,7 @@ class Turn:
         self,
         claims: Collection[Claim],
         terms: Mapping[str, Terms],
-        room: Mapping[str, int],
+        room: Room,
         *,
         polls: bool = True,
         step: int = MAX_STEP,
@@ -557,16 +572,15 @@ class Turn:
         ``claims`` are the slots that this node runs. Only with ``polls`` does it look for waiting
         slots that others have written.
         """
-        backlog = self.ledger.backlog
-        if backlog is None or backlog.terms is not terms:
-            backlog, polls = Backlog(terms), True
-            self.ledger.backlog = backlog
-        settlement = Settlement(self, backlog, room, step, load)
-        if polls:
-            settlement.survey()
-        elif self.number("stored"):  # the entry of a slot may have been replaced while it ran
-            settlement.survey([end.claim.name for end in self._ended if end.state == "waiting"])
-        verdicts = settlement.settle(claims, [end.claim.name for end in self._ended])
+        survey = self.ledger.survey
+        if survey is None or survey.backlog.terms is not terms:
+            survey = self.ledger.survey = Survey(terms, load)
+        if polls or not survey.is_complete:
+            survey.poll(self)
+        if self.number("stored"):  # the entry of a slot may have been replaced while it ran
+            survey.read(self, [end.claim.name for end in self._ended if end.state == "waiting"])
+        ended = [end.claim.name for end in self._ended]
+        verdicts = Settlement(self, survey, room, step).settle(claims, ended)
         self.claimed += verdicts.run
         return verdicts
 
@@ -659,12 +673,6 @@ class Turn:
             f"AND {among}",
             *names,
         )
-
-    def waiting_entries(self, seconds: float) -> list[str]:
-        """Return the entries with a slot that could have begun ``seconds`` ago."""
-        before = self.now - span(seconds)
-        waiting = "SELECT DISTINCT name FROM otpy_cron_slot WHERE state = 'waiting' AND until < ?"
-        return [name for (name,) in self.made.rows(waiting, before)]
 
     def _slots(self, which: str, *values: Any) -> list[SlotRow]:
         return [*map(_slot_row, self.made.rows(f"{SLOTS} {which}", *values))]

@@ -7,14 +7,14 @@ ended, and the first ones of the backlog. The number of round trips does not gro
 ``cron/_machines/slots.py`` makes the decisions.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from otpy.cron._machines import slots as machine
-from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
+from otpy.cron._tables import ALONE, KEPT, REPLACED, REQUESTED
 from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
 from otpy.cron.database import (
     MAX_PARTS,
@@ -26,16 +26,11 @@ from otpy.cron.database import (
     span,
     update_all,
 )
+from otpy.cron.survey import LONG, Survey
 
 if TYPE_CHECKING:
     from otpy.cron.ledger import Turn
 
-# Adds the terms of stored entries among the names, or with True renews them, in a transaction.
-Load = Callable[["Turn", Iterable[str], bool], None]
-
-# The values of the column ``kept``. A replaced slot has outlived its entry, and has its own terms.
-ALONE, KEPT, REQUESTED, REPLACED = range(4)
-LONG = 16  # waiting slots of an entry beyond which only the first ones are read
 MAX_LAPSED = 20  # claims that one transaction takes over; each costs a round trip
 LONG_LINE = 100  # ready entries of a queue beyond which an entry that is due again goes first
 COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason, started"
@@ -77,55 +72,24 @@ class _Row:
 class Settlement:
     """The decision of one transaction. It starts at most about ``step`` slots of the backlog."""
 
-    def __init__(
-        self, turn: "Turn", backlog: Backlog, room: Mapping[str, int], step: int, load: Load | None
-    ) -> None:
+    def __init__(self, turn: "Turn", survey: Survey, room: machine.Room, step: int) -> None:
         self.turn = turn
-        self._load = load
+        self.survey = survey
         self.made = turn.made
         self.now = turn.now
         self.holder = turn.ledger.holder
-        self.backlog = backlog
-        self.terms = backlog.terms
+        self.backlog = survey.backlog
+        self.terms = survey.backlog.terms
         self.room = dict(room)
         self.step = step
         self.verdicts = Verdicts([], [], None, False)
         self.again: list[int] = []  # times at which there is more to decide
 
-    def load(self, names: Iterable[str], again: bool = False) -> None:
-        """Have the terms of stored entries, which ``terms`` has only while they have open slots."""
-        if self._load is not None:
-            self._load(self.turn, names, again)
-
-    def survey(self, names: Sequence[str] | None = None) -> None:
-        """Bring the backlog up to date, for some entries or all."""
-        sql = (
-            "SELECT name, MIN(COALESCE(until, 0)), COUNT(*), MIN(COALESCE(at, 0)), "
-            f"CASE WHEN kept = {REPLACED} THEN slot END AS own "
-            "FROM otpy_cron_slot WHERE state = 'waiting' {} GROUP BY name, own"
-        )
-        if names is None:
-            rows = self.made.rows(sql.format(""))
-        else:
-            rows = select_all(self.made, sql.format("AND name IN ({})"), names)
-        rows = [(machine.own_key(name, own) if own else name, *rest) for name, *rest, own in rows]
-        self.load(row[0] for row in rows)
-        gone = set(self.backlog.names() if names is None else names)
-        self.backlog.long -= gone
-        for name, ready_at, count, _ in sorted(rows, key=lambda row: (row[3], row[0])):
-            if name in self.terms:
-                gone.discard(name)
-                self.backlog.put(name, ready_at, self.now)
-                if count > LONG:
-                    self.backlog.long.add(name)
-        for name in gone:
-            self.backlog.remove(name)
-
     def settle(self, claims: Collection[Claim], ended: Iterable[str]) -> Verdicts:
         """Decide, and claim the slots that run here. ``claims`` are those that run here already."""
         rows = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state IN ('new', 'claimed')")
         rows = self._check_claims(claims, rows)
-        self.load(row.key for row in rows)
+        self.survey.load(self.turn, (row.key for row in rows))
         rows = self._relevant(rows)
         statuses = self._judge([row for row in rows if row.state == "claimed"], claims)
         running = {name for (name, _), status in statuses.items() if status != "lapsed"}
@@ -134,7 +98,7 @@ class Settlement:
         self.backlog.next_ready(self.now)
         first = islice(self.backlog.first(self.room, running), self.step)
         names = [*dict.fromkeys([*new, *lapsed, *first, *filter(self.terms.__contains__, ended)])]
-        self.load(names, again=True)
+        self.survey.load(self.turn, names, again=True)
         names = [name for name in names if name in self.terms]
         rows = self._relevant(rows) + self._waiting(names, new)
         rows.sort(key=lambda row: (self._rank(row, new), row.at or 0, row.slot))
@@ -145,7 +109,8 @@ class Settlement:
             self._revive(failed)
         self._update_backlog(names, rows)
         running.update(claim.name for claim in self.verdicts.run)
-        if next(self.backlog.first(self.room, running), None) is not None:
+        can_start = next(self.backlog.first(self.room, running), None) is not None
+        if can_start or not self.survey.is_complete:
             self.again.append(self.now)
         if (ready_at := self.backlog.next_ready(self.now)) is not None:
             self.again.append(ready_at)
@@ -161,7 +126,7 @@ class Settlement:
         known = [row for row in rows if row.key in self.terms]
         others = [row for row in rows if row.state == "claimed" and row.key not in self.terms]
         names = {machine.split_key(key)[0] for key in (self.terms if others else ())}
-        return known + [row for row in others if row.name in names]
+        return known + [row for row in others if row.name in names or row.name in self.backlog]
 
     def _read(self, sql: str, *values: Any) -> list[_Row]:
         return [_Row(*row) for row in self.made.rows(sql, *values)]
@@ -247,8 +212,8 @@ class Settlement:
         parts: list[tuple[str, int, int, int]] = []
         for name in filter(self.backlog.long.__contains__, names):
             terms = self.terms[name]
-            overlaps = terms.overlap == "allow"
-            most = min(self.room.get(terms.queue, 0), self.step) + 1 if overlaps else 2
+            overlaps, room = terms.overlap == "allow", machine.room_under(terms.limits, self.room)
+            most = min(room, self.step) + 1 if overlaps else 2
             may_skip = terms.skips_overdue and name in new
             for kept in (ALONE, KEPT, REQUESTED):
                 # A slot that waits for its next attempt keeps new ones out, so it is read too.
@@ -320,7 +285,7 @@ class Settlement:
             if state == "claimed":
                 row.attempt, row.holder = row.attempt + 1, self.holder
                 claim = row.claim
-                self.room[self.terms[row.key].queue] -= 1
+                machine.take_room(self.terms[row.key].limits, self.room)
                 self.verdicts.run.append(claim)
                 self.verdicts.keys[claim] = row.key
                 if dead is not None:
@@ -371,4 +336,4 @@ class Settlement:
             else:
                 self.backlog.remove(name)
         if unknown:
-            self.survey(unknown)
+            self.survey.read(self.turn, unknown)

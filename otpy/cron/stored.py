@@ -31,7 +31,17 @@ from otpy._system.dates import datetime
 from otpy.cron._machines.intervals import Interval, is_once, read_times
 from otpy.cron._machines.slots import REMOVED_REASON, own_key, split_key
 from otpy.cron._migrations import DEFINITIONS
-from otpy.cron._tables import ENDED, FIRST_JOB, PAUSED, RANGES, REMOVED, SECONDS, STORED
+from otpy.cron._tables import (
+    ENDED,
+    FIRST_JOB,
+    PAUSED,
+    RANGES,
+    REMOVED,
+    REPLACED,
+    REQUESTED,
+    SECONDS,
+    STORED,
+)
 from otpy.cron.claims import Due, slot_id
 from otpy.cron.database import (
     NO_LIMIT,
@@ -46,7 +56,6 @@ from otpy.cron.database import (
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Planned
 from otpy.cron.ledger import Turn
-from otpy.cron.open_slots import REPLACED, REQUESTED
 
 COUNTER = "stored"
 MICROS = 1_000_000

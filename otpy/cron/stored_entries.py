@@ -1,8 +1,9 @@
 """The stored entries as one ``Cron`` sees them.
 
-A node keeps in memory only when the first entry of each job is due, and the entries that have open
-slots. It reads an entry again in each transaction that may start one of its slots, and treats a
-replaced slot as an entry of its own, under ``own_key``. Entries that are not due cost it nothing.
+A node keeps in memory only when the first entry of each job is due, the entries whose jobs it runs,
+and the names of those that wait. It reads an entry again in each transaction that may start one of
+its slots, and treats a replaced slot as an entry of its own, under ``own_key``. Entries that are
+not due cost it nothing.
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping
@@ -19,6 +20,7 @@ from otpy.cron.database import chunks
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Entry, Planned
 from otpy.cron.ledger import MAX_STEP, Ledger, Turn
+from otpy.cron.limits import Limits
 from otpy.cron.roster import Roster
 from otpy.cron.stored import COUNTER, StoredRow, StoredTable
 from otpy.cron.timetable import due_slots, time_of
@@ -43,13 +45,15 @@ class StoredEntries:
         jobs: Mapping[str, Entry],
         crontab: Container[str],
         terms: dict[str, Terms],
+        limits: Limits,
     ) -> None:
         self.node = node
         self.ledger = ledger
         self.jobs = jobs
         self.crontab = crontab
         self.terms = terms
-        self.open: dict[str, Planned] = {}  # the entries that have open slots, or just had
+        self.functions = {job: limits.add(entry).function for job, entry in jobs.items()}
+        self.open: dict[str, Planned] = {}  # the entries that run here, or were read lately
         self.job_of: dict[str, str] = {}  # for each of those
         self.first_due: dict[str, datetime] = {}  # by job
         self.version = 0  # the counter's value when ``first_due`` was read
@@ -70,14 +74,7 @@ class StoredEntries:
 
     def next_due(self) -> datetime | None:
         """Return when the next entry is due, or one was."""
-        if not self.first_due:
-            return None
-        return min((at for job, at in self.first_due.items() if self._has_room(job)), default=None)
-
-    def _has_room(self, job: str) -> bool:
-        """Return False while so many slots wait for a job's queue that more would slow a turn."""
-        backlog = self.ledger.backlog
-        return backlog is None or backlog.length(self.jobs[job].queue) < MAX_STEP
+        return min(self.first_due.values(), default=None)
 
     def add_due(self, turn: Turn, most: int) -> bool:
         """Record about ``most`` slots that are due; return whether there were any."""
@@ -90,9 +87,7 @@ class StoredEntries:
             self.was_set_back, self.version = False, -1
         if self.version != turn.number(COUNTER):
             self.first_due, self.version = table.first_due(self.jobs), turn.number(COUNTER)
-        jobs = [
-            job for job, at in self.first_due.items() if at <= table.now and self._has_room(job)
-        ]
+        jobs = [job for job, at in self.first_due.items() if at <= table.now]
         if not jobs:
             return False
         due: list[Due] = []
@@ -155,11 +150,14 @@ class StoredEntries:
         """Take up an entry under a key; return None if this node cannot run it."""
         if row.job not in self.jobs or (planned := self._read(row)) is None:
             return None
-        if self.job_of.get(name) != row.job:  # its queue may be another one
-            self._drop(name)
         self.open[name], self.job_of[name] = planned, row.job
         made = partial(Definition.read(row.text).has_made, planned)
-        self.terms[name] = replace(planned.entry.terms, is_removed=row.is_removed, has_made=made)
+        self.terms[name] = replace(
+            planned.entry.terms,
+            is_removed=row.is_removed,
+            has_made=made,
+            function=self.functions[row.job],
+        )
         self._fresh(turn).add(name)
         return planned
 
@@ -180,25 +178,31 @@ class StoredEntries:
             return None
 
     def _drop(self, name: str) -> None:
+        self.ledger.backlog.remove(name)
         if name in self.open:
-            if self.ledger.backlog is not None:
-                self.ledger.backlog.remove(name)
-            del self.open[name], self.terms[name]
-            self.job_of.pop(name, None)
-            self._has_dropped_definitions |= bool(split_key(name)[1])
+            self._unload(name)
+
+    def _unload(self, name: str) -> None:
+        del self.open[name], self.terms[name]
+        self.job_of.pop(name, None)
+        self._has_dropped_definitions |= bool(split_key(name)[1])
 
     def drop_idle(self, running: Iterable[Claim]) -> None:
-        """Forget the entries that have no slot which waits or runs here."""
-        if self.open and self.ledger.backlog is not None:
-            busy = {key for one in running for key in (one.name, own_key(one.name, one.slot))}
-            for name in self.open.keys() - busy - {*self.ledger.backlog.names()}:
-                self._drop(name)
+        """Forget the entries whose jobs do not run here, except for replaced slots that wait."""
+        busy = {key for one in running for key in (one.name, own_key(one.name, one.slot))}
+        for name in self.open.keys() - busy:
+            if not (split_key(name)[1] and name in self.ledger.backlog):
+                self._unload(name)
+
+    def _is_open(self, key: str) -> bool:
+        """Return whether an entry is known to run here, or to wait."""
+        return key in self.open or key in self.ledger.backlog
 
     # Problems.
 
     def without_further_runs(self, turn: Turn, names: Iterable[str]) -> set[str]:
         """Return those of the stored entries among ``names`` that are paused, over or gone."""
-        stored = [name for name in names if name not in self.crontab and name not in self.open]
+        stored = [name for name in names if name not in self.crontab and not self._is_open(name)]
         rows = StoredTable(turn).get(stored[-MAX_STEP:])
         return {one for one in stored[-MAX_STEP:] if one not in rows or not rows[one].is_active}
 
@@ -231,7 +235,7 @@ class StoredEntries:
             if row is None or not row.is_active or row.job not in self.jobs or self._read(row):
                 self._unreadable.remove(name)
                 Problem(self.node, LOG, UNREADABLE, name).clear()
-        waiting = [key for key in table.waiting_keys(MAX_STEP) if key not in self.terms]
+        waiting = [key for key in table.waiting_keys(MAX_STEP) if not self._is_open(key)]
         orphans = [*table.definitions(waiting).values(), *table.of_other_jobs(declared)]
         missing = {row.job: row.name for row in orphans if row.job not in declared}
         for job, name in missing.items():

@@ -183,7 +183,6 @@ def test_each_database_answers_what_the_problems_need(ledger):
         turn.request([Due("stuck", "by hand", None)])
         assert [row.name for row in turn.failing(list(outcomes))] == ["broken"]
         assert set(turn.successes(instant(0))) == {"broken", "mended", "flaky"}
-        assert (turn.waiting_entries(-1.0), turn.waiting_entries(MINUTE)) == (["stuck"], [])
 
 
 def outcome_of(runs):

@@ -24,7 +24,7 @@ def tenants(job, count):
 def test_thousands_of_entries_that_are_due_at_once(distance, count):
     job, steady, world = Ran(), Ran(), World()
     world.start([*tenants(job, count), ("* * * * * *", steady, {"name": "steady"})])
-    world.let_pass(20.0)
+    world.let_pass(35.0)
     assert len(job.runs) == len({run[1] for run in job.runs}) == count
     assert max(distance.trips) < 12
     assert max(distance.changes) < 4 * MAX_STEP
@@ -57,7 +57,7 @@ def test_a_slot_of_a_long_backfill_costs_no_more_than_one_of_a_short_one(distanc
         return distance.steps / (len(job.runs) - before)
 
     assert cost(10_000) < 1.5 * cost(200)
-    assert max(distance.changes) <= MAX_STEP
+    assert max(distance.changes) <= MAX_STEP + 1  # the slots, and a counter
 
 
 @pytest.mark.parametrize("overlap", ["skip", "allow"])

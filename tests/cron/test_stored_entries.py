@@ -462,13 +462,13 @@ def test_thousands_that_are_due_at_once_run_in_steps_beside_other_jobs(distance)
     distance.changes.clear()
     jobs = {"job": job, "steady": (steady, {"queue": "steady"})}
     world.start([], jobs=jobs)
-    world.let_pass(10.5)
-    assert len(world.ask("runs", None, 10_000)) - len(job.runs) < 2.2 * MAX_STEP
-    world.let_pass(20.0)
+    world.let_pass(13.0)
+    state = world.sim.run(get_state, "otpy_cron")
+    assert len(state.terms) < MAX_STEP < len(state.ledger.backlog)
+    world.let_pass(2 * MINUTE)
     assert len(job.runs) == len({run[1] for run in job.runs}) == 3000
     assert max(distance.changes) < 4 * MAX_STEP
     assert longest_pause(steady) < 1.5
-    state = world.sim.run(get_state, "otpy_cron")
     assert len(state.terms) <= 1
 
 

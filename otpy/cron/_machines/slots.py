@@ -35,7 +35,7 @@ left out behind a punctual run, after waiting beyond ``grace``, or when two fres
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta, tzinfo
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from otpy._system.dates import datetime
 from otpy.cron._machines.intervals import Times
@@ -183,6 +183,28 @@ class OpenSlot:
     is_undefined: bool = False  # the definition that made it is gone
 
 
+class Function(NamedTuple):
+    """A job function. ``marks`` tell it from other functions of the same name."""
+
+    name: str
+    marks: tuple[object, ...] = ()
+
+
+Limit = str | Function  # a queue or a function, of which only so many jobs run at once on a node
+Room = Mapping[Limit, int]  # how many more jobs a node can run under each limit
+
+
+def room_under(limits: Iterable[Limit], room: Room) -> int:
+    """Return how many more jobs can run that count towards all of these limits."""
+    return min(room.get(limit, 0) for limit in limits)
+
+
+def take_room(limits: Iterable[Limit], room: dict[Limit, int]) -> None:
+    """Count one job towards its limits."""
+    for limit in limits:
+        room[limit] -= 1
+
+
 @dataclass(frozen=True, slots=True)
 class Terms:
     """The options of an entry that ``decide`` needs."""
@@ -195,6 +217,12 @@ class Terms:
     grace: float | None = None  # None if late slots must all run
     is_removed: bool = False  # then no further attempt begins
     has_made: Callable[[int | None, int | None, int], bool] | None = None  # see ``Definition``
+    function: Function | None = None  # None if only the queue limits the job
+
+    @property
+    def limits(self) -> tuple[Limit, ...]:
+        """The limits towards which the entry's jobs count."""
+        return (self.queue,) if self.function is None else (self.queue, self.function)
 
     @property
     def skips_overdue(self) -> bool:
@@ -211,21 +239,16 @@ class Decision:
     reason: str | None = None
 
 
-def decide(
-    slots: Iterable[OpenSlot], terms: Mapping[str, Terms], room: Mapping[str, int]
-) -> list[Decision]:
+def decide(slots: Iterable[OpenSlot], terms: Mapping[str, Terms], room: Room) -> list[Decision]:
     """Decide about the open slots of the cluster, given in their order.
 
-    ``terms`` has the entries of this node, which leaves the slots of others alone. ``room`` is how
-    many more jobs of each queue this node can run.
+    ``terms`` has the entries of this node, which leaves the slots of others alone.
     """
     return _Decisions([*slots], terms, room).made
 
 
 class _Decisions:
-    def __init__(
-        self, slots: Sequence[OpenSlot], terms: Mapping[str, Terms], room: Mapping[str, int]
-    ) -> None:
+    def __init__(self, slots: Sequence[OpenSlot], terms: Mapping[str, Terms], room: Room) -> None:
         self.made: list[Decision] = []
         self.room = dict(room)
         self.running: dict[str, list[OpenSlot]] = {}
@@ -286,8 +309,8 @@ class _Decisions:
             if is_open or self.is_left_out(one, terms):
                 return
         busy = not overlaps and one.name in self.running
-        if one.status != "delayed" and not busy and self.room.get(terms.queue, 0) > 0:
-            self.room[terms.queue] -= 1
+        if one.status != "delayed" and not busy and room_under(terms.limits, self.room) > 0:
+            take_room(terms.limits, self.room)
             self.running.setdefault(one.name, []).append(one)
             self.add(one, "run")
             return
