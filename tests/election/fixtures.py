@@ -1,6 +1,7 @@
 """Nodes and leaders for the tests of elections."""
 
 import time
+from functools import partial
 
 import pytest
 
@@ -35,6 +36,11 @@ def lose(store):
         store.server.keys[store.name] = type(key)("another", key.token + 1, key.until + 3600)
     for watcher in list(store.server._watching):
         watcher.node.delivery.put_message(watcher.pid, CHANGED)
+
+
+def unshared(url):
+    """Return a function for the URL that equals no other, and so gets connections of its own."""
+    return partial(lambda _: url, object())
 
 
 def url_of(kind, servers, folder):

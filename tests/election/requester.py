@@ -7,6 +7,7 @@ from otpy.election._requests import Answer, serve
 from otpy.runtime._current import current
 from otpy.runtime.marks import uninterrupted
 from otpy.terms.names import pid_to_stored
+from otpy.testing.suites._elections import now
 
 PATIENCE = 60.0  # seconds that no request or wait needs, even on a busy machine
 
@@ -23,7 +24,7 @@ class Requester:
     @uninterrupted  # like a store that blocks in a library
     def run(self, election, owner):
         try:
-            serve(election, owner, owner)
+            serve(election, owner, owner, election.store(self.candidate, now))
         finally:
             self.has_stopped.set()
 

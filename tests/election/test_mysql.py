@@ -4,6 +4,7 @@ import re
 import sys
 import time
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -16,6 +17,7 @@ from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held
 from otpy.tools.cli import main
 from tests.cron.stored_suite import check_a_role_without_the_right
+from tests.election.fixtures import unshared
 from tests.helpers.paths import FORMATS
 from tests.helpers.servers import ORACLE, module_of
 from tests.helpers.servers.certificates import certificate
@@ -135,7 +137,7 @@ def test_tls_and_a_socket(server, database, user):
     assert store(f"{user}?ssl_mode=disabled").holder(5.0) is None
     server.sql(f"ALTER USER {database} REQUIRE SSL")
     by_name = user.replace("127.0.0.1", "localhost")
-    for good in (user, f"{user}?ssl_ca={server.pem}"):
+    for good in (unshared(user), f"{user}?ssl_ca={server.pem}"):
         assert store(good).holder(5.0) is None
     assert store(f"{by_name}?ssl_ca={server.pem}&ssl_mode=VERIFY_CA").holder(5.0) is None
     for bad in (f"{user}?ssl_mode=VERIFY_CA", f"{by_name}?ssl_ca={server.pem}"):
@@ -144,7 +146,7 @@ def test_tls_and_a_socket(server, database, user):
     server.sql(f"ALTER USER {database} REQUIRE X509")
     assert store(f"{user}?ssl_cert={server.pem}").holder(5.0) is None
     with pytest.raises(StoreRefused, match="denied"):
-        store(user).holder(5.0)
+        store(unshared(user)).holder(5.0)
 
 
 def test_a_server_that_becomes_read_only_is_left(server, url):
@@ -166,7 +168,8 @@ def test_a_server_that_has_lost_its_quorum_is_left(server, database):
     with pytest.raises(StoreError, match=r"at 127\.0\.0\.1"):
         one.ask("SIGNAL SQLSTATE '08S01' SET MYSQL_ERRNO = 1047", time.monotonic() + 5.0)
     assert one.holder(5.0) is None
-    assert "at localhost" in one.primary.dialer.where
+    where = one.client.ask(lambda link, _: link.dialer.where, time.monotonic() + 5.0)
+    assert "at localhost" in where
 
 
 def test_a_setting_that_loses_commits_is_warned_of(server, url, caplog):
@@ -197,16 +200,15 @@ def test_tokens_of_format_1_go_on_even_if_the_table_is_lost(server, database, ur
         store(url).acquire(None, 5.0)
 
 
-def test_a_follower_waits_without_polling(server, url):
+def test_a_watch_reports_the_end_of_each_term_once(url):
     election = MySQL("job", url, 30.0)
-    wait_until_held(one := election.store("one", now), 0.0)
-    watch, asked = election.watch("two", now), []
-    assert watch.store.holder(30.0).candidate == "one"  # it is connected from now on
-    ask = watch.store.primary.ask
-    watch.store.primary.ask = lambda *args: asked.append(args) or ask(*args)
-    assert not watch.wait(1.0)
-    assert len(asked) == 3
-    assert one.holder(5.0).candidate == "one"
+    one, watch = election.store("one", now), election.watch("two", now)
+    for _ in range(2):
+        held = wait_until_held(one, 0.0)
+        assert not watch.wait(0.3)
+        one.release(held.session, 5.0)
+        assert watch.wait(30.0)
+        assert not watch.wait(0.3)
 
 
 @pytest.mark.usefixtures("node")
@@ -240,7 +242,7 @@ def seconds_left(server, database):
 
 def store_with_shifted_clock(election, seconds):
     """Return a store whose statements the server takes to have begun that much later."""
-    store = election.store("one", now)
+    store = replace(election, url=unshared(election.url)).store("one", now)
     store.ask(f"SET timestamp = {time.time() + seconds}", time.monotonic() + 30)
     return store
 
@@ -251,15 +253,15 @@ def test_a_statement_that_has_waited_does_not_shorten_the_term(server, database,
     election = MySQL("job", url, ttl=1000)
     held = election.store("one", now).acquire(None, 30)
     late = store_with_shifted_clock(election, -500)
-    ask = late.ask
+    run = late._run
 
-    def lose_the_answer(statements, *arguments):
-        results = ask(statements, *arguments)
+    def lose_the_answer(primary, job, statements, **values):
+        results = run(primary, job, statements, **values)
         if "UPDATE" in statements:
             raise StoreError("no answer in time")
         return results
 
-    late.ask = lose_the_answer
+    late._run = lose_the_answer
     with pytest.raises(StoreError, match="no answer in time"):
         getattr(late, what)(held.session, 30)
     assert seconds_left(server, database) > 750
@@ -280,10 +282,11 @@ def test_a_late_correction_for_the_clock_does_not_undo_a_renewal(server, databas
     ask = late.ask
 
     def be_overtaken(statements, *arguments, **values):
-        if "seen_end" in values:
-            election.store("one", now).renew(held.session, 30)
-        return ask(statements, *arguments, **values)
+        election.store("one", now).renew(held.session, 30)
+        assert not ask(statements, *arguments, **values)[-1].count
+        raise StoreError("no answer in time")
 
     late.ask = be_overtaken
-    late.renew(held.session, 30)
+    with pytest.raises(StoreError, match="no answer in time"):
+        late.renew(held.session, 30)
     assert 750 < seconds_left(server, database) <= 1000

@@ -15,7 +15,7 @@ import pytest
 from otpy import process
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.postgres import RIGHTS, SCHEMA, Postgres
-from otpy.election.store import Acquired, Lost, Taken
+from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import FORMATS
@@ -387,13 +387,15 @@ def test_pgsql_08_a_listener_that_reconnects_looks_once(server, name):
     watch = election.watch("two", now)
     assert watch.wait(0.01) is False
     everybody = "FROM pg_stat_activity WHERE application_name = 'otpy'"
-    for released in (False, True):
-        server.sql(f"SELECT pg_terminate_backend(pid, 5000) {everybody}")
-        if released:
-            one.release(held.session, 5.0)
-        with pytest.raises(StoreError):
-            watch.wait(5.0)
-        assert watch.wait(0.01) is released
+    listeners = f"SELECT pid {everybody} AND query LIKE '%LISTEN otpy%'"
+    first = server.sql(listeners)
+    server.sql(f"SELECT pg_terminate_backend(pid, 5000) {everybody}")
+    until(lambda: server.sql(listeners) not in ([], first))
+    assert watch.wait(0.1) is False
+    server.sql("UPDATE otpy_elections SET until = 'epoch' WHERE token = %s", held.token)
+    assert watch.wait(0.1) is False, "there was no notice"
+    server.sql(f"SELECT pg_terminate_backend(pid, 5000) {everybody}")
+    assert watch.wait(30.0) is True
 
 
 def test_pgsql_09_a_stopped_server_costs_one_deadline(server, name):
@@ -485,15 +487,13 @@ def test_pgsql_11_a_server_that_stops_taking_writes_is_left(server, standby, nam
 
 def test_pgsql_11_a_session_that_has_become_read_only_is_replaced(server, database):
     """As in a switchover behind one address: the old session is read-only, a new one is not."""
-    one, observer = stores(Postgres("job", server.url(database=database), ttl=60.0), "one", "two")
+    (one,) = stores(Postgres("job", server.url(database=database), ttl=60.0), "one")
     held = one.acquire(None, 5.0)
-    observer.holder(5.0)
-    connections = [store.table.database.connection for store in (one, observer)]
-    for connection in connections:
+    for ask in (lambda: one.renew(held.session, 5.0), lambda: one.holder(5.0)):
+        connection = one.client.ask(lambda link, _: link.connection, time.monotonic() + 5.0)
         connection.execute("SET default_transaction_read_only = on")
-    assert isinstance(one.renew(held.session, 5.0), float)
-    assert observer.holder(5.0).token == held.token
-    assert all(connection.closed for connection in connections)
+        assert isinstance(ask(), (float, Holder))
+        assert connection.closed
 
 
 def test_pgsql_12_no_transaction_is_left_open(server, name):

@@ -52,6 +52,10 @@ def store(url, candidate="one", ttl=1.0):
     return Redis("job", url, ttl).store(candidate, now)
 
 
+def hosts_of(store):
+    return store.client.ask(lambda link, _: link.hosts, time.monotonic() + 5.0)
+
+
 @pytest.mark.parametrize(
     ("url", "parts"),
     [
@@ -104,7 +108,7 @@ def test_a_missing_driver_is_named(monkeypatch):
         Redis("job", "redis://host")
 
 
-def test_logins_and_rights(new_server, caplog):
+def test_logins_and_rights(new_server):
     server = new_server(password="hunter2")
     place = f"127.0.0.1:{server.port}"
     for url in (f"redis://{place}", f"redis://:wrong@{place}"):
@@ -118,10 +122,6 @@ def test_logins_and_rights(new_server, caplog):
         store(url).acquire(None, 5.0)
     server.ask("ACL", "SETUSER", "app", *str(raised.value).partition("SETUSER ... ")[2].split())
     wait_until_held(store(url), 0.0)
-    server.ask("ACL", "SETUSER", "app", "resetchannels")
-    with pytest.raises(StoreRefused):
-        Redis("job", url).watch("two", now).wait(0.0)
-    assert "noticed only when its time is up" in caplog.text
 
 
 def test_tls_and_a_socket(new_server, tmp_path):
@@ -217,26 +217,19 @@ def test_a_full_server_begins_renews_and_ends_terms(full_server):
     check_successor(store(full_server, "three"), abandoned)
 
 
-def test_a_watch_polls_while_a_full_server_refuses_its_subscription(new_server, monkeypatch):
-    """Redis 8 does that. With other servers the test imitates its answer."""
+def test_a_watch_polls_while_the_server_refuses_its_subscription(new_server):
+    """Redis 8 refuses it while it is full, and any version does if the user lacks the right."""
     server = new_server()
-    kind = pytest.importorskip("otpy._stores.redis_connection").Connection
-    ask = kind.ask
-
-    def refusing(connection, until, *command):
-        if command[:1] == ("SUBSCRIBE",):
-            raise StoreError("command not allowed when used memory > 'maxmemory'.")
-        return ask(connection, until, *command)
-
-    one, watch = store(server.url, ttl=60.0), Redis("job", server.url).watch("two", now)
+    server.ask("ACL", "SETUSER", "app", "on", ">pw", "resetchannels", "~otpy:*", "+@all")
+    watch = Redis("job", f"redis://app:pw@127.0.0.1:{server.port}").watch("two", now)
+    one = store(server.url, ttl=60.0)
     held = one.acquire(wait_until_held(store(server.url), 0.0).session, 5.0)
-    with monkeypatch.context() as patch:
-        patch.setattr(kind, "ask", refusing)
-        assert not watch.wait(600.0)
-        one.release(held.session, 5.0)
-        assert watch.wait(600.0)
-    watch.wait(0.0)
-    assert server.ask("PUBLISH", "otpy:election:job", "one") == 1
+    assert not watch.wait(0.3)
+    one.release(held.session, 5.0)
+    assert watch.wait(30.0)
+    assert server.ask("PUBSUB", "NUMPAT") == 0
+    server.ask("ACL", "SETUSER", "app", "&otpy:*")
+    until(lambda: server.ask("PUBSUB", "NUMPAT") == 1)
 
 
 def test_a_full_server_runs_a_function_once_but_refuses_a_ledger(full_server):
@@ -304,7 +297,7 @@ def test_the_leader_follows_a_failover_by_sentinel(new_server, running, tmp_path
             raise AssertionError(error) from None
 
     eventually(fails_over)
-    eventually(lambda: two.holder(5.0) and two.primary.hosts == [("127.0.0.1", new.port)])
+    eventually(lambda: two.holder(5.0) and hosts_of(two) == [("127.0.0.1", new.port)])
     assert isinstance(two.acquire(None, 5.0), Taken)
     before = new.ask("HGET", "otpy:election:job", "until")
     assert isinstance(one.renew(held.session, 5.0), float)
@@ -330,7 +323,7 @@ def test_a_sentinel_that_names_a_dead_primary_is_passed_over(new_server, running
 
     def reaches_the_new_one():
         with suppress(StoreError):
-            return one.holder(5.0) is None and one.primary.hosts == [("127.0.0.1", new.port)]
+            return one.holder(5.0) is None and hosts_of(one) == [("127.0.0.1", new.port)]
 
     eventually(reaches_the_new_one)
 

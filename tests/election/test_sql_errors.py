@@ -10,7 +10,6 @@ from otpy._stores.creation import LOCK, create_in_postgres
 from otpy._stores.mysql import mysql_url
 from otpy._stores.mysql_connection import Primary, Result, _login_error
 from otpy._stores.postgres_connection import Database
-from otpy.election.mysql import MySQLWatch
 from otpy.terms.errors import StoreError, StoreRefused
 
 
@@ -100,9 +99,3 @@ def test_an_error_of_postgres_is_a_refusal_only_if_asking_again_cannot_help(erro
     with pytest.raises(StoreError) as raised:
         database.ask("SELECT 1", {}, 1.0)
     assert raised.type is kind
-
-
-def test_a_watch_of_mysql_reports_the_end_of_each_term_once():
-    rows = [(1, True), (1, False), (1, False), (2, False)]
-    watch = MySQLWatch(Mock(ttl=1.0, ask_unless_missing=lambda *_: [Result([rows.pop(0)], 1)]))
-    assert [watch.wait(0.0) for _ in range(4)] == [False, True, False, True]
