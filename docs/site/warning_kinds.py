@@ -256,8 +256,8 @@ WARNINGS: dict[str, Kind] = {
             "down, its successor therefore waits until the lease has expired."
         ),
         remedy=(
-            "Allow `LISTEN` and `NOTIFY` in PostgreSQL, or subscriptions in Redis. If the slower "
-            "takeover is acceptable, you can silence the warning."
+            "Allow `LISTEN` and `NOTIFY` in PostgreSQL. If the slower takeover is acceptable, you "
+            "can silence the warning."
         ),
     ),
     "repeatable_token": Kind(
@@ -321,7 +321,7 @@ WARNINGS: dict[str, Kind] = {
     ),
     "unsafe_election_database": Kind(
         loggers=("otpy.election",),
-        quote="two may lead in … because of",
+        quote="an election may have two leaders, because of",
         cause=(
             "The election's MySQL or Redis server has a setting with which it can forget a lease, "
             "so two processes may lead at once."

@@ -34,12 +34,9 @@ default file to Django's database, and starts there without its history.
 
 ## Connections
 
-otpy's own connections come on top of your pool. Each worker needs one for ``Cron``, two for each
-election, and one if it joins a cluster through the database. For example, four workers with
-``Cron`` and one election need 12 connections, or 16 with the cluster. A horde with a
-``DatabaseStore`` needs at most two more in each worker, and all hordes with one alias share at most
-four. Each saved task that uses your models holds one more connection while it runs, so limit such
-tasks with ``concurrency``.
+otpy's own connections come on top of your pool. The elections of a worker share theirs if they use
+the same alias, and so do its hordes. Each saved task that uses your models holds one more
+connection while it runs, so limit such tasks with ``concurrency``.
 
 ``cron.add`` uses its own connection too, so call it after your commit. On SQLite with
 ``ATOMIC_REQUESTS``, your view holds the database's lock, so a direct ``cron.add`` would wait for

@@ -158,8 +158,8 @@ These rules apply when otpy connects to a store:
 If you pass a function in place of a URL, whether to an election, as ``ledger=`` or as ``cluster=``,
 otpy calls it on a background thread whenever it connects. If the function raises or hangs, the
 store counts as unreachable. Every URL that the function returns must lead to the same database.
-Define the function once and pass it everywhere, because otpy opens a separate connection for each
-distinct function.
+Define the function once and pass it everywhere, because different functions do not share their
+connections.
 
 ## Read-only databases
 

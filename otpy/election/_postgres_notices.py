@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from otpy._stores.postgres_connection import Database
 
 LOG = logger("otpy.election")
+NO_NOTICES = "a key that is given back is noticed only when its time is up"
 POOLER_PROBES = 3  # pairs of requests that show whether a pooler shares its connections
 
 
@@ -39,10 +40,9 @@ def listen(url: Url, direct: Url | None, timeout: float, listener: Listener) -> 
     process.sleep(FOREVER)
 
 
-def warn_of_no_notices(kind: str, why: str) -> None:
-    """Warn that followers learn of a release only by asking."""
-    text = f"a key that is given back is noticed only when its time is up: {why}"
-    warn_once(current().node, kind, text, LOG)
+def warn_of_refused_notices(error: StoreError) -> None:
+    """Warn that the server refuses LISTEN or NOTIFY."""
+    warn_once(current().node, "refused_election_notices", f"{NO_NOTICES}: {error}", LOG)
 
 
 def _subscribe(database: "Database", pooler: Url | None, timeout: float) -> bool:
@@ -52,18 +52,18 @@ def _subscribe(database: "Database", pooler: Url | None, timeout: float) -> bool
     """
     try:
         if pooler is not None and _is_shared(database, pooler, timeout):
-            warn_of_no_notices(
-                "election_behind_pooler",
+            advice = (
                 "url= leads to a pooler; direct= should lead to the server itself"
                 if current().node.own(Role).has_user_code
-                else "OTPY_ELECTION leads to a pooler; set it to the URL of the server itself",
+                else "OTPY_ELECTION leads to a pooler; set it to the URL of the server itself"
             )
+            warn_once(current().node, "election_behind_pooler", f"{NO_NOTICES}: {advice}", LOG)
             return False
         database.ask("LISTEN otpy_elections;", {}, timeout)
     except StoreError as error:
         if not is_lasting(error):
             raise
-        warn_of_no_notices("refused_election_notices", str(error))
+        warn_of_refused_notices(error)
         return False
     return True
 

@@ -34,7 +34,7 @@ from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import MySQLLockSession
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election._rows import Row
-from otpy.election._shared.jobs import Job
+from otpy.election._shared.jobs import MAX_BATCH, Job
 from otpy.election._shared.listener import POLLER, Listener, SharedWatch
 from otpy.election._shared.pool import Locked
 from otpy.election._shared.stores import TableStore, names_in, rows_for, warn_of_risks
@@ -82,10 +82,11 @@ UPDATE otpy_elections SET
 WHERE name = %(name)s AND (`until` <= {NOW} OR candidate = %(candidate)s);
 {READ}"""
 # The hints keep the server from scanning the table, in which it would lock the rows of others.
+# Without the limit, MySQL would merge the subquery into the update, and wait for locked rows.
 RENEW: Final = f"""SELECT {NOW};
 /*M! SET STATEMENT max_statement_time = %(seconds)s FOR */ UPDATE (
     SELECT name FROM otpy_elections FORCE INDEX (PRIMARY)
-    WHERE name IN %(names)s AND (name, token) IN %(terms)s
+    WHERE name IN %(names)s AND (name, token) IN %(terms)s LIMIT {MAX_BATCH}
     FOR UPDATE /*!80001 SKIP LOCKED */ /*M!100600 SKIP LOCKED */
 ) AS unlocked STRAIGHT_JOIN otpy_elections FORCE INDEX (PRIMARY) USING (name)
 SET `until` = {NEXT_END} WHERE `until` > {NOW};
@@ -109,6 +110,9 @@ class MySQL(ServerElection, WithLock):
 
     The table is created if it does not exist. This needs PyMySQL:
     ``pip install 'otpy-actors[mysql]'``.
+
+    MySQL has no notifications, so a node checks about ten times a second whether a leader has
+    stopped. It makes one query for all of its elections, and checks less often if it has hundreds.
 
     Take backups with ``mysqldump --single-transaction``. By default, ``mysqldump`` locks the table
     ``otpy_elections``, so no lease can be renewed, and nobody leads until the dump has finished.

@@ -108,8 +108,8 @@ class Redis(ServerElection):
     An election goes on while Redis has reached ``maxmemory`` and refuses other writes, because it
     needs only one small hash that never grows. So if a Celery queue has filled Redis, the leader
     that drains the queue still runs, and another node can take over. Redis 8 also refuses new
-    subscriptions while it is full. A candidate that connects in that time polls instead, and takes
-    over a second or two later than usual.
+    subscriptions while it is full. A node that connects in that time polls instead, so it takes
+    over slightly later than usual.
 
     ``Cron`` does not go on in a full Redis: it starts no job, and ``cron.add`` raises
     ``StoreError``. All of otpy's keys begin with ``otpy:``, and never expire.

@@ -145,7 +145,8 @@ class Listener(Service):
         names = list(self.by_name)
         if not self.has_listened:
             self.begin()
-        earlier, self.ended_terms = self.ended_terms, ended_terms(names) if names else {}
+        earlier = self.ended_terms
+        self.ended_terms = ended_terms(names) if names else dict[str, int]()
         for name, token in self.ended_terms.items():
             if earlier.get(name) != token:
                 self.released(name, None)

@@ -134,6 +134,6 @@ def _await_result(question: Question, ref: object, until: float) -> Result | Dow
 
     while True:
         seconds = max(0.0, until - clocks.monotonic())
-        message = process.receive(Result, Down, where=is_ours, timeout=seconds)
+        message: Result | Down = process.receive(Result, Down, where=is_ours, timeout=seconds)
         if isinstance(message, Down) or message.question is question:
             return message
