@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from otpy import process
 from otpy.election._reports import LOG
 from otpy.election._rows import Row, RowStore
-from otpy.election._spread.bids import FIRM, PLANNED, PREFIX, node_of, wanted
+from otpy.election._spread.bids import PLANNED, PREFIX, node_of, wanted
 from otpy.election.store import StoreElection
 from otpy.runtime._current import current
 from otpy.runtime.problems import duration_text
@@ -89,11 +89,21 @@ class Balancer:
         """True for some time after a worker has failed here."""
         return self.node.clock.now() < self.paused_until
 
-    def has_room(self, name: str) -> bool:
-        """Return whether the node would stay within its share if an election's leader has left."""
+    def delay(self, name: str, bidder: str | None) -> float:
+        """Return the seconds for which the node leaves a free key to the others.
+
+        A bidder comes first, and then the node that leads least, so that the election need not move
+        again. A node on which a worker has failed comes last.
+        """
+        if self.is_paused:
+            return 2 * self.interval
+        if bidder == self.me:
+            return 0.0
         staying = self.nodes - {self.last_holders.get(name)} | {self.me}
-        share = math.ceil(len(self.stores) / len(staying))
-        return not self.is_paused and len(self.led) + len(self.taking) < share
+        share = max(1, len(self.stores) // len(staying))
+        excess = max(0, len(self.led) + len(self.taking) + 1 - share)
+        for_bidder = 0.0 if bidder is None else self.interval
+        return for_bidder + self.interval * excess / (excess + 1)
 
     # What electors report.
 
@@ -162,16 +172,16 @@ class Balancer:
         is_proven = self._check_workers()
         chosen = self._choose(names, held, holders, bidders)
         for name, elector in list(self.led.items()):
-            is_wanted = name in bids and bids[name].token == FIRM and bidders[name] != self.me
-            if is_wanted and name not in chosen:
-                elector.make_way()
+            if name in bids and bidders[name] != self.me and name not in chosen:
+                elector.make_way(bids[name].token)
         standing = {name for name in chosen if bidders.get(name) == self.me}
         firm = standing if is_proven else self._trial_bids(standing, holders)
-        for name in firm & held.keys() - self.led.keys():
-            asked = Asked(self.node.clock.now(), holders[name], held[name].token)
-            self.asked.setdefault(name, asked)
+        tokens = dict.fromkeys(chosen, PLANNED)
+        for name in firm & (held.keys() - self.led.keys()):
+            tokens[name] = held[name].token
+            self.asked.setdefault(name, Asked(self.node.clock.now(), holders[name], tokens[name]))
         withdrawn = {name for name, bidder in bidders.items() if bidder == self.me} - chosen
-        self._write(store, chosen, firm, withdrawn)
+        self._write(store, tokens, withdrawn)
 
     def _check_workers(self) -> bool:
         """End the trials that have passed. Return whether a worker has run since the last read."""
@@ -226,12 +236,10 @@ class Balancer:
         )
         return set({holders.get(name): name for name in by_preference}.values())
 
-    def _write(
-        self, store: RowStore, chosen: set[str], firm: set[str], withdrawn: set[str]
-    ) -> None:
+    def _write(self, store: RowStore, tokens: Mapping[str, int], withdrawn: set[str]) -> None:
         candidate, seconds = f"{self.me}/0", BID_INTERVALS * self.interval
         rows = {PREFIX + name: Row(candidate, PLANNED, 0.0) for name in withdrawn}
-        for name in chosen:
-            rows[PREFIX + name] = Row(candidate, FIRM if name in firm else PLANNED, seconds)
+        for name, token in tokens.items():
+            rows[PREFIX + name] = Row(candidate, token, seconds)
         if rows:
             store.write(rows, REQUEST_TIMEOUT)

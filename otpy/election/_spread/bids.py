@@ -6,10 +6,10 @@ from otpy.election.store import LONGEST_NAME
 from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
 
-# A bid's row is named after its election. It has a candidate of the bidder, and one of two tokens.
+# A bid's row is named after its election. It has a candidate of the bidder. The token of a firm
+# bid is that of the term that should end, so a bid that its node has left behind ends no other.
 PREFIX = "otpy spread "
-PLANNED = 0
-FIRM = 1
+PLANNED = 0  # the token of a bid that is not firm
 
 
 def check_spread(what: str, name: str, spread: bool) -> bool:

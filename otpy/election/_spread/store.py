@@ -12,8 +12,8 @@ CHECKS = 4  # times that a candidate looks whether the other node has taken the 
 class SpreadStore(Store[int]):
     """A store that waits before it takes a key that should go to another node.
 
-    That is so if another node bids for the key, or if this node has its share already. The wait
-    lasts one interval of the balancer, so an election never stays without a leader.
+    That is so if another node bids for the key, if this node has its share already, or if a worker
+    has failed here. The wait is short, so an election never stays without a leader.
     """
 
     def __init__(self, store: RowStore, balancer: Balancer) -> None:
@@ -30,12 +30,10 @@ class SpreadStore(Store[int]):
             return Undecided(balancer.interval / CHECKS)
         row, bid = rows.get(name), rows.get(PREFIX + name)
         if row is None:
-            is_due = (
-                balancer.has_room(name) if bid is None else node_of(bid.candidate) == balancer.me
-            )
+            delay = balancer.delay(name, None if bid is None else node_of(bid.candidate))
             self.free_since = clock.now() if self.free_since is None else self.free_since
-            if not is_due and clock.now() < self.free_since + balancer.interval:
-                return Undecided(balancer.interval / CHECKS)
+            if (left := self.free_since + delay - clock.now()) > 0:
+                return Undecided(min(left, balancer.interval / CHECKS))
             balancer.taking.add(name)
         elif self.has_asked and row.candidate != store.candidate:
             self.free_since = None
