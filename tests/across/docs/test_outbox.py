@@ -141,7 +141,7 @@ def test_a_later_event_of_a_tenant_cannot_be_committed_first(service):
 def test_partitions_spread_and_number_each_event_once_through_a_kill(service):
     def shares():
         leaders = "SELECT candidate FROM otpy_elections WHERE name LIKE 'part-%' AND until > now()"
-        return Counter(re.search(r"(\w+)@", one)[1] for (one,) in service.rows(leaders))
+        return Counter(one.partition("-")[0] for (one,) in service.rows(leaders))
 
     tenants = range(24)
     a = service.start("partitions", "a")
