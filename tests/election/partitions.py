@@ -33,7 +33,7 @@ class Partition:
 
     def note(self, what, lease):
         at, until = self.now(), lease.until
-        if what == "ends" or lease.valid():
+        if not self.is_broken and (what == "ends" or lease.valid()):
             self.report(Note(self.host, self.name, what, lease.token, at, until))
 
     def begin(self, lease):

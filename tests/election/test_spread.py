@@ -6,10 +6,10 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from otpy import BadArgument, election, gen_server, process, supervisor
+from otpy import BadArgument, Stop, election, gen_server, process, supervisor
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation, eventually
-from tests.election.partitions import KINDS, Note, Partition, Witness, child
+from tests.election.partitions import KINDS, LeadingWorker, Note, Partition, Witness, child
 from tests.helpers.simulations import in_parts
 
 URL = "postgresql://app@127.0.0.1/never_contacted"
@@ -21,8 +21,8 @@ BLOCKING = ["child", "leader"]
 class Hosts:
     """Nodes that are not connected, each of which runs every partition once it is started."""
 
-    def __init__(self, count, kind="child", seed=1, lone=0):
-        self.count, self.kind, self.lone = count, kind, lone
+    def __init__(self, count, kind="child", seed=1, lone=0, url=lambda: URL):
+        self.count, self.kind, self.lone, self.url = count, kind, lone, url
         self.sim = ClusterSimulation(seed, tuple(map(node_of, "abcde")), cluster="none")
         self.witness = Witness()
         self.running = set()
@@ -30,7 +30,7 @@ class Hosts:
     def start(self, hosts, is_broken=False, spread=True, **options):
         def worker(host, name, spread):
             partition = Partition(host, name, self.witness.report, now, is_broken)
-            elected = election.in_database(name, URL, TTL, spread=spread)
+            elected = election.in_database(name, self.url(), TTL, spread=spread)
             return child(self.kind, partition, elected, **options)
 
         def run(host):
@@ -215,6 +215,54 @@ def test_a_broken_node_that_is_mended_gets_its_share_at_once(make_hosts):
     hosts.start("b", is_broken=True)
     hosts.sim.let_pass(10)
     hosts.stop("b")
+    hosts.start("b")
+    assert hosts.settle() == 3
+
+
+class OneTermWorker(LeadingWorker):
+    def surrendered(self, partition):
+        super().surrendered(partition)
+        return Stop("normal")
+
+
+def test_a_leader_that_stops_after_making_way_has_not_failed(make_hosts, monkeypatch, caplog):
+    monkeypatch.setitem(KINDS, "one term", OneTermWorker)
+    hosts = make_hosts(6, "one term")
+    for host in "bc":
+        hosts.start(host)
+        hosts.become_even()
+    hosts.sim.let_pass(1)
+    assert "asks for no more" not in caplog.text
+
+
+class StubbornWorker(LeadingWorker):
+    def elected(self, partition, lease):
+        def work():
+            process.flag(trap_exit=True)
+            while True:
+                partition.report(Note(partition.host, partition.name, "works", lease.token, 0, now()))
+                process.sleep(0.1)
+
+        super().elected(partition, lease)
+        process.spawn(work, link=True)
+
+    def surrendered(self, partition):
+        """Leave the end of the term's work to the linked process."""
+
+    def handle_tick(self, partition):
+        pass
+
+
+def test_a_linked_process_that_ignores_the_end_delays_a_move_only_briefly(make_hosts, monkeypatch):
+    monkeypatch.setitem(KINDS, "stubborn", StubbornWorker)
+    hosts = make_hosts(2, "stubborn")
+    hosts.sim.let_pass(TTL)
+    hosts.start("b")
+    assert hosts.settle(within=SOON + TTL) == 1
+
+
+def test_each_election_may_have_its_own_function_for_the_same_url(make_hosts):
+    hosts = make_hosts(6, url=lambda: lambda: URL)
     hosts.start("b")
     assert hosts.settle() == 3
 

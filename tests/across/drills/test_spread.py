@@ -71,7 +71,9 @@ def test_32_partitions_are_even_after_a_start_and_after_a_rolling_deploy(make_ho
     assert hosts.witness.count_moves() <= 16 + 10 + 10  # the last ten in case the machine stalls
     assert hosts.witness.count_terms("lone") == 2
     for host in "abc":
-        assert "Traceback" not in hosts.stop(host)
+        log = hosts.stop(host)
+        assert "Traceback" not in log
+        assert "asks for no more" not in log
         hosts.start(host)
     hosts.become_even()
     assert sorted(hosts.witness.shares().values()) == [10, 11, 11]
