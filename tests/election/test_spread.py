@@ -140,6 +140,14 @@ def test_only_the_partitions_of_a_node_that_leaves_move(make_hosts, leave, count
     assert hosts.witness.count_terms() - before == orphans
 
 
+def test_many_leaders_make_way_one_after_the_other(make_hosts):
+    hosts = make_hosts(20, "idle child")
+    hosts.start("b")
+    assert hosts.settle() == 10
+    ends = {first.until for first, *later in hosts.witness.histories().values() if later}
+    assert len(ends) == 10
+
+
 def test_nodes_beyond_the_number_of_partitions_stay_idle(make_hosts):
     hosts = make_hosts(2)
     hosts.start("bcde")
@@ -240,7 +248,9 @@ class StubbornWorker(LeadingWorker):
         def work():
             process.flag(trap_exit=True)
             while True:
-                partition.report(Note(partition.host, partition.name, "works", lease.token, 0, now()))
+                partition.report(
+                    Note(partition.host, partition.name, "works", lease.token, 0, now())
+                )
                 process.sleep(0.1)
 
         super().elected(partition, lease)

@@ -5,7 +5,6 @@ It shares the kernel scheduler with the electors and their requesters, so none o
 
 import math
 from collections.abc import Hashable, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from otpy import process
@@ -29,6 +28,9 @@ INTERVAL = 0.5  # seconds between two reads of the table
 INTERVAL_PER_ELECTION = 0.0005  # seconds that each election adds, because it makes a read dearer
 JITTER = 0.2  # the share by which an interval varies, so that two nodes do not keep colliding
 REQUEST_TIMEOUT = 2.0  # seconds
+# Seconds between two leaders that make way. If hundreds did so at once, each election would have no
+# leader until the nodes had dealt with all the others.
+MOVE_PAUSE = 0.005
 BID_INTERVALS = 4  # intervals for which a bid lasts
 GROWTH = 1.1  # the factor by which a node's candidates may grow in an interval once it has started
 TRIAL_TIME = 10.0  # seconds after its start within which a worker's end counts against the node
@@ -44,6 +46,13 @@ class Asked(NamedTuple):
 
     since: float
     holder: str
+    token: int
+
+
+class Move(NamedTuple):
+    """A leader of this node, and the token of another node's bid for its election."""
+
+    elector: "Elector"
     token: int
 
 
@@ -152,13 +161,22 @@ class Balancer:
     # The process.
 
     def _run(self) -> None:
+        clock = self.node.clock
+        moves: list[Move] = []
         while True:
-            process.sleep(self.interval * (1 + JITTER * (self.node.entropy.random() - 0.5)))
-            with suppress(StoreError):  # the candidates' own requests fail too, and are reported
-                self._balance(next(iter(self.stores.values())))
+            until = clock.now() + self.interval * (1 + JITTER * (self.node.entropy.random() - 0.5))
+            while moves and clock.now() < until:
+                move = moves.pop()
+                if move.elector.make_way(move.token):
+                    process.sleep(MOVE_PAUSE)
+            process.sleep(max(0.0, until - clock.now()))
+            try:
+                moves = self._balance(next(iter(self.stores.values())))
+            except StoreError:  # the candidates' own requests fail too, and are reported
+                moves = []
 
-    def _balance(self, store: RowStore) -> None:
-        """Read the table, ask leaders to make way, and write this node's bids."""
+    def _balance(self, store: RowStore) -> list[Move]:
+        """Read the table, write this node's bids, and return the terms that others bid for."""
         names = {one.name for one in self.stores.values()}
         rows = store.read([*names, *(PREFIX + name for name in names)], REQUEST_TIMEOUT)
         held = {name: rows[name] for name in names if name in rows and rows[name].candidate}
@@ -171,9 +189,6 @@ class Balancer:
         }
         is_proven = self._check_workers()
         chosen = self._choose(names, held, holders, bidders)
-        for name, elector in list(self.led.items()):
-            if name in bids and bidders[name] != self.me and name not in chosen:
-                elector.make_way(bids[name].token)
         standing = {name for name in chosen if bidders.get(name) == self.me}
         firm = standing if is_proven else self._trial_bids(standing, holders)
         tokens = dict.fromkeys(chosen, PLANNED)
@@ -182,6 +197,11 @@ class Balancer:
             self.asked.setdefault(name, Asked(self.node.clock.now(), holders[name], tokens[name]))
         withdrawn = {name for name, bidder in bidders.items() if bidder == self.me} - chosen
         self._write(store, tokens, withdrawn)
+        return [
+            Move(elector, bids[name].token)
+            for name, elector in self.led.items()
+            if name in bids and bidders[name] != self.me and name not in chosen
+        ]
 
     def _check_workers(self) -> bool:
         """End the trials that have passed. Return whether a worker has run since the last read."""
