@@ -27,16 +27,20 @@ class Hosts:
         self.witness = Witness()
         self.running = set()
 
-    def start(self, hosts, is_broken=False, spread=True, **options):
+    def start(self, hosts, is_broken=False, spread=True, pause=0.0):
+        """Begin to start trees, in which each partition takes ``pause`` seconds to start."""
+
         def worker(host, name, spread):
             partition = Partition(host, name, self.witness.report, now, is_broken)
             elected = election.in_database(name, self.url(), TTL, spread=spread)
-            return child(self.kind, partition, elected, **options)
+            return child(self.kind, partition, elected)
 
         def run(host):
             lone = [worker(host, f"lone-{n}", False) for n in range(self.lone)]
-            parts = [worker(host, f"part-{n}", spread) for n in range(self.count)]
-            supervisor.start_link([*lone, *parts], name="tree")
+            supervisor.start_link(lone, name="tree")
+            for n in range(self.count):
+                supervisor.start_child("tree", worker(host, f"part-{n}", spread))
+                process.sleep(pause)
             process.sleep(float("inf"))
 
         for host in hosts:
@@ -60,10 +64,11 @@ class Hosts:
         return {one.id: one.pid for one in self.call(host, supervisor.which_children, "tree")}
 
     def bids(self, host):
-        """Return the number of elections for which a host asks."""
-        rows = [election.in_database(f"otpy spread part-{n}", URL) for n in range(self.count)]
-        bidders = self.call(host, lambda: [election.leader(row) for row in rows])
-        return sum(bidder is not None and bidder.node == node_of(host) for bidder in bidders)
+        """Return the rows with which a host asks for elections."""
+        names = [f"otpy spread part-{n}" for n in range(self.count)]
+        reader = election.in_database("reader", URL)
+        rows = self.call(host, lambda: reader.store("reader", now).read(names, 1.0))
+        return [row for row in rows.values() if row.candidate.startswith(node_of(host))]
 
     def become_even(self, hosts=None, within=SOON):
         self.sim.wait(lambda: self.witness.is_even(hosts or self.running, self.count), within)
@@ -166,19 +171,47 @@ def test_a_frozen_leader_loses_its_share_and_gets_one_back(make_hosts, kind):
     assert hosts.settle() == 2
 
 
-@pytest.mark.parametrize("delay", [0.2, 0.6, 1.0, 1.4, 1.8, 2.2, 2.6])
-def test_a_bidder_that_freezes_costs_each_partition_one_takeover_at_most(make_hosts, delay):
-    hosts = make_hosts(6)
+def test_a_bidder_that_freezes_costs_each_partition_one_takeover_at_most(make_hosts):
+    hosts = make_hosts(12)
     hosts.start("b")
-    hosts.sim.let_pass(1 + delay)
-    hosts.sim.pause("b@sim")
-    hosts.sim.let_pass(4)
-    assert len(hosts.witness.owners()) == 6
-    hosts.settle("a", TTL)
-    for terms in hosts.witness.histories().values():
-        assert [term.host for term in terms].count("a") <= 2
-    hosts.sim.resume("b@sim")
-    assert hosts.settle() == 3
+    hosts.settle()
+    before = {name: len(terms) for name, terms in hosts.witness.histories().items()}
+    hosts.start("c")
+    for _ in range(500):
+        if any(bid.token for bid in hosts.bids("c")):  # one of them is firm
+            break
+        hosts.sim.let_pass(0.01)
+    hosts.sim.pause("c@sim")
+    hosts.sim.let_pass(3)
+    assert hosts.witness.is_even("ab", 12)
+    assert {len(terms) - before[name] for name, terms in hosts.witness.histories().items()} == {
+        0,
+        1,
+    }
+    hosts.sim.resume("c@sim")
+    assert hosts.settle() == 4
+
+
+def test_a_node_asks_for_nothing_until_its_tree_has_started(make_hosts):
+    """Otherwise it would divide only the first partitions, and move some of them twice."""
+    hosts = make_hosts(12)
+    hosts.start("b", pause=0.4)
+    assert hosts.terms_within(4) == 0
+    assert hosts.settle() == 6
+
+
+class SlowWorker(LeadingWorker):
+    def surrendered(self, partition):
+        process.sleep(2 * TTL)
+        super().surrendered(partition)
+
+
+def test_a_leader_keeps_its_lease_until_it_has_surrendered(make_hosts, monkeypatch):
+    monkeypatch.setitem(KINDS, "slow", SlowWorker)
+    hosts = make_hosts(2, "slow")
+    hosts.start("b")
+    assert hosts.terms_within(2 * TTL) == 0
+    assert hosts.settle() == 1
 
 
 @pytest.mark.parametrize("kind", BLOCKING)
@@ -199,15 +232,15 @@ def test_a_leader_works_off_its_mailbox_before_it_makes_way(make_hosts, kind, ca
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_node_whose_workers_fail_to_start_stops_asking(make_hosts, kind, caplog):
-    hosts = make_hosts(8, kind)
+    hosts = make_hosts(16, kind)
     hosts.start("b")
     hosts.settle()
     hosts.start("c", is_broken=True)
     hosts.sim.let_pass(10)
-    assert hosts.witness.is_even("ab", 8)
-    assert hosts.witness.count_terms() <= 12 + 2  # one trial for each healthy node
+    assert hosts.witness.is_even("ab", 16)
+    assert hosts.witness.count_terms() <= 16 + 8 + 2  # one trial for each healthy node
     assert hosts.terms_within(45) == 0
-    assert hosts.bids("c") == 0
+    assert hosts.bids("c") == []
     assert caplog.text.count("RuntimeError: this release is broken; GenServer") <= 2
     assert caplog.text.count("c@sim asks for no more elections for 60 s") == 1
 
@@ -284,7 +317,7 @@ def test_a_draining_node_asks_for_nothing(make_hosts):
     hosts.call("b", lambda: current().node.drain())
     for _ in range(20):
         assert hosts.terms_within(0.25) == 0
-        assert hosts.bids("b") == 0
+        assert hosts.bids("b") == []
     hosts.start("c")
     assert hosts.settle("ac") == 3
 
