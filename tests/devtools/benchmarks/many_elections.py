@@ -1,5 +1,6 @@
 """Rows about many elections in one PostgreSQL, which has its default 100 connections."""
 
+import statistics
 import tempfile
 import time
 from collections import defaultdict
@@ -7,6 +8,7 @@ from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager
 from functools import partial, wraps
 from importlib import import_module
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -143,10 +145,10 @@ def kill(plan: Plan, server: Any) -> list[Figure]:
     }
     made = _judged(f"kill, {count} elections", "s", alternate(many, plan.few), Reach("<= 12 s", 12))
     with tempfile.TemporaryDirectory() as folder:
-        old = releases.unpack(Path(folder), "otpy", commit=releases.RELEASES["0.9"])
-        single = {"otpy": partial(_kill, server, 1), "0.9": partial(_kill, server, 1, old)}
+        old = releases.unpack(Path(folder), "otpy")
+        single = {"otpy": partial(_kill, server, 1), "released": partial(_kill, server, 1, old)}
         found = figures("kill, 1 election", "s", alternate(single, plan.few))
-    judge(found, "otpy", Reach("<= 1.05 x 0.9", 1.05, "0.9"))
+    judge(found, "otpy", Reach("<= 1.05 x released", 1.05, "released"))
     return made + found
 
 
@@ -169,26 +171,35 @@ def deploy(plan: Plan, server: Any) -> list[Figure]:
     ]
 
 
+def _median_gap(hosts: Hosts) -> float:
+    """Return the seconds for which an election that has moved had no worker."""
+    pairs = (pair for terms in hosts.witness.histories().values() for pair in pairwise(terms))
+    return statistics.median(later.began - earlier.until for earlier, later in pairs)
+
+
 @with_postgres
 def sizes(plan: Plan, server: Any) -> list[Figure]:
     """Nodes join one that leads everything, and then that node stops."""
     kinds = {"otpy, blocking": ["child", "leader"], "otpy, async": ["async child", "async leader"]}
     made: list[Figure] = []
     for count, others in ((7, "b"), (plan.count(300), "bcd")):
-        joins, stops, needless, overlaps = (defaultdict(list) for _ in range(4))
+        joins, gaps, stops, needless, overlaps = (defaultdict(list) for _ in range(5))
         for candidate in [*kinds] * plan.few:
             with _hosts(server, count, spread=True, kinds=kinds[candidate]) as hosts:
                 hosts.start("a")
                 hosts.become_even()
                 hosts.start(others)
                 joins[candidate].append(_even_after(hosts, _now()))
+                gaps[candidate].append(_median_gap(hosts))
                 stopped_at = _now()
                 hosts.stop("a")
                 stops[candidate].append(_even_after(hosts, stopped_at))
+                # Each election has begun on the first node, and must have left it once.
                 needless[candidate].append(hosts.witness.count_terms() - 2 * count)
                 overlaps[candidate].append(len(hosts.witness.overlaps()))
         size = f"{count} on {len(others) + 1}"
         made += _judged(f"{size}, join", "s", joins, SOON)
+        made += figures(f"{size}, one move", "s", gaps)
         made += _judged(f"{size}, stop", "s", stops, SOON)
         made += figures(f"{size}, extra moves", "n", needless)
         made += _judged(f"{size}, overlaps", "n", overlaps, NONE)
