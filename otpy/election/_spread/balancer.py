@@ -5,7 +5,7 @@ It shares the kernel scheduler with the electors and their requesters, so none o
 
 import math
 from collections.abc import Hashable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
 from otpy import process
 from otpy.election._reports import LOG
@@ -20,9 +20,6 @@ from otpy.terms.errors import StoreError
 from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
-
-if TYPE_CHECKING:
-    from otpy.election._elector import Elector
 
 INTERVAL = 0.5  # seconds between two reads of the table
 INTERVAL_PER_ELECTION = 0.0005  # seconds that each election adds, because it makes a read dearer
@@ -41,6 +38,16 @@ PATIENCE = 15.0
 IGNORING_TIME = 300.0
 
 
+class Elector(Protocol):
+    """What a balancer needs of an elector."""
+
+    name: str
+
+    def may_lead(self) -> bool: ...
+    def is_working(self) -> bool: ...
+    def make_way(self, token: int) -> bool: ...
+
+
 class Asked(NamedTuple):
     """When a bid became firm, and the term that it should end."""
 
@@ -52,7 +59,7 @@ class Asked(NamedTuple):
 class Move(NamedTuple):
     """A leader of this node, and the token of another node's bid for its election."""
 
-    elector: "Elector"
+    elector: Elector
     token: int
 
 
@@ -116,13 +123,13 @@ class Balancer:
 
     # What electors report.
 
-    def add(self, elector: "Elector", store: RowStore) -> None:
+    def add(self, elector: Elector, store: RowStore) -> None:
         """Add a candidate."""
         self.stores[elector] = store
         if self.pid is None:
             self.pid = launch(current(), "kernel", self._run)[0].pid
 
-    def remove(self, elector: "Elector") -> None:
+    def remove(self, elector: Elector) -> None:
         """Remove a candidate that has ended."""
         del self.stores[elector]
         if not self.stores and self.pid is not None:
@@ -131,7 +138,7 @@ class Balancer:
             if not self.pause:
                 del self.node.own(Balancers)[self.key]
 
-    def term_began(self, elector: "Elector") -> None:
+    def term_began(self, elector: Elector) -> None:
         """Note that a candidate leads."""
         name = self.stores[elector].name
         self.led[name] = elector
@@ -139,7 +146,7 @@ class Balancer:
         if self.asked.pop(name, None) is not None:
             self.trials.add(name)
 
-    def term_ended(self, elector: "Elector", has_failed: bool) -> None:
+    def term_ended(self, elector: Elector, has_failed: bool) -> None:
         """Note that a term is over. It ``has_failed`` if its own code has ended it."""
         name = self.stores[elector].name
         self.led.pop(name, None)
@@ -207,7 +214,7 @@ class Balancer:
         """End the trials that have passed. Return whether a worker has run since the last read."""
         now, is_proven = self.node.clock.now(), bool(self.started_at)
         for name, elector in self.led.items():
-            if (term := elector.held_term()) is not None and term.has_begun and not term.is_over:
+            if elector.is_working():
                 self.started_at.setdefault(name, now)
         for name in list(self.trials):
             if now - self.started_at.get(name, now) >= TRIAL_TIME:
@@ -226,7 +233,7 @@ class Balancer:
         ready = {
             store.name
             for elector, store in self.stores.items()
-            if store.name in names and elector.claim is not None and elector.claim.may_lead()
+            if store.name in names and elector.may_lead()
         }
         is_starting, self.last_count = len(ready) > GROWTH * self.last_count, len(ready)
         ignoring = self._ignoring_nodes(held, bidders)
