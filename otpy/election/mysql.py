@@ -158,6 +158,7 @@ class MySQLStore(TableStore["Primary"]):
 
     def __init__(self, election: MySQL, candidate: str, now: Now) -> None:
         super().__init__(election, primary_of, election.url, candidate, now)
+        self._microseconds = round(self.ttl * MICROSECONDS)
         self._is_checked = False
 
     def release(self, session: int, timeout: float) -> None:
@@ -236,7 +237,7 @@ class MySQLStore(TableStore["Primary"]):
             "name": self.name,
             "names": [self.name],
             "candidate": self.candidate,
-            "ttl": round(self.ttl * MICROSECONDS),
+            "ttl": self._microseconds,
         }
         try:
             return primary.ask(statements, values | more, job.until)
@@ -277,7 +278,7 @@ class MySQLStore(TableStore["Primary"]):
         )
         if not results:
             return [None] * len(terms)
-        began, ttl = results[0].rows[0][0], round(self.ttl * MICROSECONDS)
+        began, ttl = results[0].rows[0][0], self._microseconds
         answers: dict[tuple[str, int], float | TooLong] = {}
         for name, _, token, left, end in results[-1].rows:
             if end >= began + ttl:

@@ -5,8 +5,9 @@ from functools import partial
 
 import pytest
 
-from otpy import Global, Ok, Reply, gen_server, start_node
+from otpy import Global, Ok, Reply, StoreError, gen_server, start_node
 from otpy.election import Leader, Memory, MemoryServer, Pg
+from otpy.election._shared.jobs import Job
 from otpy.election.memory import CHANGED
 
 
@@ -41,6 +42,21 @@ def lose(store):
 def unshared(url):
     """Return a function for the URL that equals no other, and so gets connections of its own."""
     return partial(lambda _: url, object())
+
+
+def without_pool(store):
+    """Let a store run its requests in the calling thread, and return their connection."""
+    client = store.client
+    link = client.open_link(client.url)
+
+    def result(request):
+        try:
+            return request.run(link, Job([request]))[0]
+        except StoreError as error:
+            return error
+
+    client._result = result
+    return link
 
 
 def url_of(kind, servers, folder):

@@ -116,8 +116,8 @@ MISTAKES = {
         ),
         "a function's URL loses the ttl": Mistake(
             "election/_in_database.py",
-            "self.folder, self.ttl, self.direct",
-            "self.folder, TTL, self.direct",
+            "self.name, self.ttl, self.direct",
+            "self.name, TTL, self.direct",
         ),
     },
     "django": {
@@ -248,14 +248,21 @@ MISTAKES = {
             "(until <= clock_timestamp() + interval '0.15 s'",
         ),
         "a renewal does not check its token": Mistake(
-            POSTGRES, "token = %(token)s AND until > clock_timestamp()", "until > clock_timestamp()"
+            POSTGRES,
+            "JOIN asked USING (name, token)",
+            "JOIN (SELECT name, place FROM asked) a USING (name)",
+        ),
+        "a renewal counts from its reply": Mistake(
+            POSTGRES, "else sent for", "else self.now() for"
         ),
         "a release checks only the candidate": Mistake(
             POSTGRES, "token = %(token)s AND until > 'epoch'", "candidate = %(candidate)s"
         ),
     },
     "mariadb": {
-        "a renewal counts from its reply": Mistake(MYSQL, "return sent", "return self.now()"),
+        "a renewal counts from its reply": Mistake(
+            MYSQL, "> ttl else sent", "> ttl else self.now()"
+        ),
         "the ttl is rounded down": Mistake(
             MYSQL, "round(self.ttl * MICROSECONDS)", "int(self.ttl) * MICROSECONDS"
         ),
@@ -268,6 +275,7 @@ MISTAKES = {
     },
     "redis": {
         "a grant counts from its reply": Mistake(REDIS, "Acquired(sent,", "Acquired(self.now(),"),
+        "a renewal counts from its reply": Mistake(REDIS, "reply.sent", "self.now()"),
         "the clock has whole seconds": Mistake(REDIS, " + clock[2]", ""),
         "a release frees any term": Mistake(REDIS, "'release' and token == given", "'release'"),
         "a lost term is not waited for": Mistake(REDIS, "if blocked <= now and (", "if ("),

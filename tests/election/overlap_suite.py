@@ -16,8 +16,10 @@ import pytest
 
 from otpy import StoreError
 from otpy._system import clocks
+from otpy.election._shared.stores import SharedStore, TableStore
 from otpy.election.store import Acquired, Holder, Lost
 from otpy.testing.suites._elections import before_each_line
+from tests.election.fixtures import without_pool
 
 TTL = 20.5  # above every default, and not whole
 SHORT_TTL = 2.5  # Kubernetes has other rules below 5 seconds
@@ -58,6 +60,9 @@ class Contest:
             self.rival.acquire()  # in some stores, the ttl counts from the rival's first request
             self.let_pass(max(0.0, leader.until - TOLERANCE - self.now()) / self.ttl)
             self.rival.acquire()
+            if isinstance(self.rival.store, TableStore):  # only a first request writes at once
+                self.rival.store.has_asked = False
+                self.rival.acquire()
 
     def at_each_line(self, prepare, request, event):
         """Repeat a request of ``one``, each time with the event before another of its lines."""
@@ -91,7 +96,10 @@ class Candidate:
     def new_store(self, ttl=None):
         contest = self.contest
         election = contest.server.election(contest.name, ttl or contest.ttl)
-        return election.store(self.name, contest.now)
+        store = election.store(self.name, contest.now)
+        if isinstance(store, SharedStore):
+            without_pool(store)  # so that the lines which a worker would run are traced too
+        return store
 
     def acquire(self):
         """Ask once, and return whether the store has granted the key."""

@@ -2,7 +2,7 @@
 
 import threading
 
-from otpy import process, self_pid
+from otpy import MySQL, Postgres, Redis, process, self_pid
 from otpy.election._requests import Answer, serve
 from otpy.runtime._current import current
 from otpy.runtime.marks import uninterrupted
@@ -23,8 +23,11 @@ class Requester:
 
     @uninterrupted  # like a store that blocks in a library
     def run(self, election, owner):
+        is_shared = isinstance(election, (MySQL, Postgres, Redis))  # an elector passes their stores
         try:
-            serve(election, owner, owner, election.store(self.candidate, now))
+            serve(
+                election, owner, owner, election.store(self.candidate, now) if is_shared else None
+            )
         finally:
             self.has_stopped.set()
 

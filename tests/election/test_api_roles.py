@@ -18,6 +18,7 @@ from otpy.horde._storage.table import table_at
 from otpy.terms.errors import StoreRefused
 
 pytest.importorskip("psycopg")
+from tests.election.fixtures import without_pool
 from tests.helpers.servers import postgres
 
 TIMEOUT = 30.0
@@ -31,7 +32,7 @@ def use_keys(url):
 
 def use_election(url, schema=None):
     store = Postgres("job", url, schema=schema).store("me", time.monotonic)
-    with closing(store.table.database):
+    with closing(without_pool(store)):
         store.acquire(None, TIMEOUT)
 
 

@@ -101,7 +101,7 @@ def test_asking_who_leads_leaves_no_connection_open(store, port):
 
     how, before = election_at(store, "nobody", [f"127.0.0.1:{port}"]), sockets()
     assert [election.leader(how) for _ in range(5)] == [None] * 5
-    assert sockets() <= before
+    eventually(lambda: sockets() <= before)
 
 
 def test_a_lookup_names_every_server_that_has_failed(store, port):

@@ -12,6 +12,7 @@ from otpy._stores.creation import LOCK
 from otpy.cron.urls import open_database
 from otpy.election import Postgres
 from otpy.horde._storage.table import table_at
+from tests.election.fixtures import without_pool
 from tests.helpers.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
@@ -24,7 +25,7 @@ def use_keys(url):
 
 def use_elections(url):
     store = Postgres("job", url).store("one", time.monotonic)
-    with closing(store.table.database):
+    with closing(without_pool(store)):
         store.acquire(None, 30.0)
 
 
