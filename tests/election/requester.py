@@ -24,10 +24,9 @@ class Requester:
     @uninterrupted  # like a store that blocks in a library
     def run(self, election, owner):
         is_shared = isinstance(election, (MySQL, Postgres, Redis))  # an elector passes their stores
+        store = election.store(self.candidate, now) if is_shared else None
         try:
-            serve(
-                election, owner, owner, election.store(self.candidate, now) if is_shared else None
-            )
+            serve(election, owner, owner, store)
         finally:
             self.has_stopped.set()
 

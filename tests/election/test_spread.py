@@ -3,6 +3,7 @@
 import pickle
 import random
 from contextlib import ExitStack, closing
+from functools import partial
 
 import pytest
 
@@ -359,6 +360,25 @@ def test_the_shares_become_even_after_any_faults(make_hosts, seeds):
             hosts.sim.let_pass(draw.uniform(0.1, 3))
         hosts.sim.let_pass(TTL + 5)
         assert hosts.settle(within=0.1) == 0, seed
+
+
+def test_a_function_that_runs_once_is_never_moved(make_hosts):
+    hosts, begun = make_hosts(2), []
+
+    def migrate(host):
+        begun.append(host)
+        process.sleep(60)
+
+    def run(host, name):
+        supervisor.start_link(
+            [election.once(election.in_database(name, URL, spread=True), migrate, host)]
+        )
+
+    for host in "ab":
+        for name in ("tables", "indexes"):
+            hosts.call(host, process.spawn, partial(run, host, name))
+        hosts.sim.let_pass(20)
+    assert begun == ["a", "a"]
 
 
 def test_with_sqlite_the_keyword_is_accepted(node, tmp_path):

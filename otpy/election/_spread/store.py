@@ -38,11 +38,12 @@ class SpreadStore(Store[int]):
         elif self.has_asked and row.candidate != store.candidate:
             self.free_since = None
             return Taken(row.seconds_left, token=row.token or None)
-        answer = None
+        is_acquired = False
         try:
             answer = store.acquire(session, until - clock.now())
+            is_acquired = isinstance(answer, Acquired)
         finally:
-            if not isinstance(answer, Acquired):
+            if not is_acquired:
                 balancer.taking.discard(name)
         if not isinstance(answer, Undecided):
             self.has_asked, self.free_since = True, None
