@@ -4,21 +4,19 @@ Programs often make such a function in a loop, once for each horde or election. 
 keys share their connections, so in case of doubt the keys differ.
 """
 
-import dis
-import sys
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import PurePath
-from types import CellType, CodeType, FunctionType
+from pathlib import Path, PurePath
+from types import FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-# Relies on internals of CPython: the reference count of a closure's cell. If its meaning changes,
-# closures share too much or too little. Check with tests/election/test_function_keys.py.
+from otpy.behaviours._bytecode import constants_of
+from otpy.terms.values import type_of
 
-IMMUTABLE = (str, bytes, int, bool, type(None))
-# A function keeps its first key, although the reference counts of its cells change.
+IMMUTABLE = (str, bytes, int, bool, type(None), type(Path()), type(PurePath()))
+# A function keeps its first key, which is slow to make.
 _PARTS = WeakKeyDictionary[FunctionType, Hashable]()
 
 
@@ -48,14 +46,10 @@ def _parts(function: Any) -> Hashable:
 
 
 def _plain_parts(function: FunctionType) -> Hashable:
-    code = function.__code__
-    cells = function.__closure__ or ()
-    may_assign = bool(cells) and _assigns_to_cells(code)
+    code, constants = function.__code__, constants_of(function)
     variables = tuple(
-        _value_key(cells[at].cell_contents)
-        if not may_assign and _is_constant(cells, at)
-        else id(cells[at])
-        for at in range(len(cells))
+        _value_key(constants[name]) if name in constants else id(cell)
+        for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True)
     )
     return (
         code.replace(co_firstlineno=1, co_linetable=b""),
@@ -66,26 +60,14 @@ def _plain_parts(function: FunctionType) -> Hashable:
     )
 
 
-def _is_constant(cells: tuple[CellType, ...], at: int) -> bool:
-    """Return whether a cell has a value, and no other function or frame could assign to it."""
-    unshared = (CellType(),)
-    return sys.getrefcount(cells[at]) == sys.getrefcount(unshared[0]) and cells[at] != unshared[0]
-
-
-def _assigns_to_cells(code: CodeType) -> bool:
-    inner = (one for one in code.co_consts if isinstance(one, CodeType))
-    names = {one.opname for one in dis.get_instructions(code)}
-    return bool(names & {"STORE_DEREF", "DELETE_DEREF"}) or any(map(_assigns_to_cells, inner))
-
-
 def _named(values: Mapping[str, object]) -> Hashable:
     return _value_key(tuple(values.items()))
 
 
 def _value_key(value: Any) -> Hashable:
     """Compare immutable values by equality. Two equal dicts, for example, may differ later."""
-    if type(value) is tuple:
+    kind = type_of(value)
+    if kind is tuple:
         return tuple(map(_value_key, value))
-    if type(value) in IMMUTABLE or isinstance(value, PurePath):
-        return type(value), value
-    return id(value)
+    key: Hashable = (kind, value) if kind in IMMUTABLE else id(value)
+    return key

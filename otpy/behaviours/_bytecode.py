@@ -300,6 +300,32 @@ def closure_of(function: FunctionType) -> dict[str, Any]:
     return found
 
 
+def constants_of(function: FunctionType) -> dict[str, Any]:
+    """Return those variables of a closure that are known never to change, with their values.
+
+    These are the parameters of outer functions to which no code assigns.
+    """
+    import dis
+
+    code = function.__code__
+    if not (IS_KNOWN_PYTHON and code.co_freevars):
+        return {}
+    name, *steps = code.co_qualname.partition(".<locals>")[0].split(".")
+    outermost = looked_up(function.__globals__, name, steps)
+    if type(outermost) in (staticmethod, classmethod):
+        outermost = outermost.__func__
+    codes = [*codes_in(outermost.__code__)] if type(outermost) is FunctionType else []
+    if not any(one is code for one in codes):
+        return {}
+    assigned = {
+        instruction.argval
+        for one in codes
+        for instruction in dis.get_instructions(one)
+        if instruction.opname in ("STORE_DEREF", "DELETE_DEREF")
+    }
+    return {name: value for name, value in closure_of(function).items() if name not in assigned}
+
+
 def codes_in(code: CodeType) -> Iterator[CodeType]:
     """Yield a function's code, and that of its inner functions and comprehensions."""
     yield code

@@ -33,6 +33,37 @@ def counting(number):
     return url
 
 
+def reassigning(url):
+    yield lambda: url
+    url = "B"
+    yield
+
+
+def hidden(function):
+    return lambda *args: function(*args)
+
+
+@hidden
+def with_hidden_setter(url):
+    def change(new):
+        nonlocal url
+        url = new
+
+    return lambda: url, change
+
+
+class Settings:
+    def url(self):
+        return os.environ["DATABASE_URL"]
+
+    @staticmethod
+    def returning(url):
+        return lambda: url
+
+
+SETTINGS = Settings()
+
+
 def in_module(url):
     return eval("lambda: URL", {"URL": url})
 
@@ -51,6 +82,8 @@ def count_keys(functions):
         lambda name: partial(os.getenv, key=name),
         lambda name: partial(reading(name)),
         lambda name: returning((name, os.environ)),
+        lambda name: SETTINGS.url,
+        Settings.returning,
         reading,
     ],
 )
@@ -84,6 +117,8 @@ def test_closures_with_one_variable_are_the_same():
         [returning({}), returning({})],
         [returning(1), returning(True)],
         [counting(0), counting(0)],
+        [next(reassigning("A")), next(reassigning("A"))],
+        [Settings().url, Settings().url],
         [in_module("A"), in_module("B")],
     ],
 )
@@ -91,8 +126,9 @@ def test_functions_that_may_give_other_addresses_differ(functions):
     assert count_keys(functions) == 2
 
 
-def test_closures_differ_if_other_code_can_change_their_variables():
-    pairs = [with_setter("A"), with_setter("A")]
+@pytest.mark.parametrize("make", [with_setter, with_hidden_setter])
+def test_closures_differ_if_other_code_can_change_their_variables(make):
+    pairs = [make("A"), make("A")]
     assert count_keys([function for function, _ in pairs]) == 2
 
 
