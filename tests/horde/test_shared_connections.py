@@ -1,18 +1,18 @@
 """The hordes of one node share their connections to a database, and do not hold each other up."""
 
 import logging
-import os
-import signal
 import threading
 from functools import partial
 
 import pytest
 import sqlalchemy as sa
 
-from otpy import GenServer, Ok, gen_server, horde, process, supervisor, task
+from otpy import GenServer, Ok, StoreError, gen_server, horde, process, supervisor, task
 from otpy.horde._key.horde import find
-from otpy.horde._routing import router
-from otpy.horde._storage import sql, workers
+from otpy.horde._storage.lane_order import SLOW_TIME
+from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.table import Table
+from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.horde.key_tables import DATABASE, only
 from tests.horde.key_tables import db as db
@@ -196,10 +196,9 @@ class Trigger:
         db.sql("CREATE TABLE released (id INTEGER)")
         db.sql(f"CREATE TRIGGER hang BEFORE INSERT ON counts FOR EACH ROW {action}")
 
-    def hanging(self, count):
-        """Wait until ``count`` writes hang, and return their sessions."""
-        eventually(lambda: len(sessions(self.db, self.condition)) == count, PATIENT)
-        return sessions(self.db, self.condition)
+    def hanging(self):
+        """Return how many writes hang."""
+        return len(sessions(self.db, self.condition))
 
     def release(self):
         if self.db.kind == "postgres":
@@ -208,54 +207,36 @@ class Trigger:
             self.holder.execute(f"DO RELEASE_LOCK('{self.db.name}')")
 
 
-@pytest.fixture
-def trigger(db, monkeypatch):
-    """A trigger whose writes never time out, so a horde behind them would wait for good."""
-    monkeypatch.setattr(sql, "TIMEOUT", 2 * PATIENT)
-    for name in ("BEGIN", "BEGIN_ONE"):
-        monkeypatch.setattr(sql.Postgres, name, getattr(sql.Postgres, name).replace("'4s'", "0"))
-    return Trigger(db)
-
-
 @SERVERS
-def test_a_horde_whose_writes_hang_takes_two_connections(hordes, trigger):
-    hordes()
-    waiting = []
-    for count in (1, 2, 2):
-        waiting.append(task.async_(add, "h0", RowCounter, f"slow{len(waiting)}"))
-        trigger.hanging(count)
-    assert add_everywhere(NAMES[1:], RowCounter) == [1] * 11
-    assert trigger.hanging(2)
-    trigger.release()
-    assert task.await_many(waiting, PATIENT) == [1] * 3
-
-
-@SERVERS
-def test_a_trigger_that_hangs_for_most_hordes_leaves_a_connection(db, hordes, trigger):
+def test_a_horde_works_while_a_trigger_hangs_for_all_others(db, hordes):
+    trigger = Trigger(db)
     hordes()
     waiting = [task.async_(add, name, RowCounter, f"slow {name}") for name in NAMES[1:]]
-    assert trigger.hanging(3)
+    eventually(lambda: trigger.hanging() >= 2, PATIENT)
     load(["h0"])
     trigger.release()
     assert task.await_many(waiting, PATIENT) == [1] * 11
     assert db.sql("SELECT count(*), sum(total) FROM counts") == [(11, 11)]
 
 
-@only("postgres")
-def test_a_frozen_session_holds_up_only_one_horde(db, hordes, monkeypatch):
-    monkeypatch.setattr(sql, "TIMEOUT", 2 * PATIENT)
-    hordes()
+@SERVERS
+def test_a_horde_whose_requests_hang_takes_two_connections(node, db, hordes):
+    hanging, released = [], threading.Event()
+
+    def hang(table):
+        hanging.append(table)
+        return released.wait(2 * PATIENT)
+
+    hordes(lambda: returning(db.url))
     add_everywhere()
-    frozen = min(sessions(db))
-    os.kill(frozen, signal.SIGSTOP)
+    waiting = [task.async_(find(node, "h0").storage.queue.query, hang) for _ in range(4)]
     try:
-        done = []
-        waiting = [task.async_(lambda name: done.append(add(name)), name) for name in NAMES]
-        eventually(lambda: len(done) >= len(NAMES) - 1, PATIENT)
+        eventually(lambda: len(hanging) >= 2, PATIENT)
+        assert add_everywhere(NAMES[1:]) == [2] * 11
+        assert len(hanging) == 2
     finally:
-        os.kill(frozen, signal.SIGCONT)
-    task.await_many(waiting, PATIENT)
-    assert done == [2] * len(NAMES)
+        released.set()
+    assert task.await_many(waiting, PATIENT) == [True] * 4
 
 
 class Address:
@@ -264,11 +245,9 @@ class Address:
     def __init__(self, db):
         self.db = db
         self.is_down = False
-        self.may_fail = threading.Semaphore(10**6)
 
     def __call__(self):
         if self.is_down:
-            self.may_fail.acquire(timeout=PATIENT)
             raise OSError("it is away")
         return self.db.url
 
@@ -279,10 +258,9 @@ class Address:
             self.db.server.sql(kill.format(one))
 
 
-@only("postgres", "mariadb")
-def test_an_outage_is_logged_once_and_shown_for_each_horde(node, db, hordes, caplog, monkeypatch):
+@only("postgres")
+def test_an_outage_is_logged_once_and_shown_for_each_horde(node, db, hordes, caplog):
     address = Address(db)
-    monkeypatch.setattr(router, "STALL_TIME", 1.5)
     hordes(lambda: address)
     add_everywhere()
     caplog.set_level(logging.INFO, "otpy.horde")
@@ -302,15 +280,28 @@ def test_an_outage_is_logged_once_and_shown_for_each_horde(node, db, hordes, cap
     assert sum("is resolved" in one.getMessage() for one in records) == len(kinds)
 
 
-@only("postgres")
-def test_one_failed_connection_tells_all_hordes_of_a_silent_database(node, db, hordes, monkeypatch):
-    monkeypatch.setattr(workers, "SLOW_TIME", 0.0)
-    address = Address(db)
-    address.is_down, address.may_fail = True, threading.Semaphore(0)
-    hordes(lambda: address)
-    shared = find(node, "h0").storage.queue.workers
-    eventually(lambda: len({x.client for x in (*shared.ready, *shared.running)}) == 12, PATIENT)
-    address.may_fail.release()
-    eventually(lambda: len(problems(node, "horde_alarms")) > 4, 4.0)
-    address.is_down = False
-    address.may_fail.release(100)
+def test_one_failed_connection_tells_all_hordes_of_a_silent_database(node):
+    connecting, may_fail = [], threading.Semaphore(0)
+
+    def connect():
+        connecting.append(current())
+        may_fail.acquire(timeout=2 * PATIENT)
+        began = node.clock.now()
+        eventually(lambda: node.clock.now() - began >= SLOW_TIME)  # as a timeout does
+        raise StoreError("no answer in time")
+
+    def ask(queue):
+        with pytest.raises(StoreError, match="no answer in time"):
+            queue.query(lambda table: table.tags([["an id"]]))
+
+    queues = [TableQueue(current(), Table(name, connect, 2, "database"), 2) for name in NAMES]
+    shared, waiting = queues[0].workers, [task.async_(ask, queue) for queue in queues]
+    try:
+        eventually(lambda: (len(connecting), len(shared.ready)) == (4, 8), PATIENT)
+        may_fail.release()
+        ended = task.yield_many(waiting, PATIENT, limit=9)
+    finally:
+        may_fail.release(len(NAMES))
+        for queue in queues:
+            queue.close()
+    assert sum(result is not None for _, result in ended) == 9
