@@ -35,7 +35,7 @@ PAUSES = Backoff(1.0, 60.0)  # seconds between the attempts to wake a key whose 
 START_TIME = 30.0  # seconds for which the waker waits for a key to start
 PROBE_INTERVAL = 60.0  # seconds between two checks that another node can start its waiting keys
 Share = tuple[str, Pid | None]  # a group of keys: their class's digest and their shard's owner
-# The maximum number of keys that one queue of starts (a ``Lane``) starts at the same time.
+# The maximum number of keys that one queue of starts (a ``StartLane``) starts at the same time.
 MAX_STARTS = 100
 Start = Callable[[], None]
 
@@ -309,7 +309,7 @@ class Wakings:
 
 
 @dataclass(slots=True)
-class Lane:
+class StartLane:
     """A queue of key starts, served by at most ``MAX_STARTS`` worker processes."""
 
     waiting: deque[Start] = field(default_factory=deque[Start])
@@ -322,7 +322,7 @@ class Starts:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.lock = RLock()
-        self.lanes: dict[Hashable, Lane] = {}
+        self.lanes: dict[Hashable, StartLane] = {}
         self.is_closed = False
 
     def is_full(self, name: Hashable) -> bool:
@@ -335,14 +335,14 @@ class Starts:
         with self.lock:
             if self.is_closed:
                 return
-            lane = self.lanes.setdefault(name, Lane())
+            lane = self.lanes.setdefault(name, StartLane())
             lane.waiting.append(start)
             if len(lane.workers) < MAX_STARTS:
                 worker = self.node.make("green", self._work, (name, lane))
                 lane.workers.append(worker.pid)
                 worker.start()
 
-    def _work(self, name: Hashable, lane: Lane) -> None:
+    def _work(self, name: Hashable, lane: StartLane) -> None:
         me = process.self_pid()
         try:
             while True:
@@ -355,7 +355,7 @@ class Starts:
             self._leave(name, lane, me)
             raise
 
-    def _leave(self, name: Hashable, lane: Lane, worker: Pid) -> None:
+    def _leave(self, name: Hashable, lane: StartLane, worker: Pid) -> None:
         with self.lock:
             lane.workers.remove(worker)
             if not (lane.workers or lane.waiting):

@@ -37,7 +37,7 @@ class Worker:
     pid: Pid
 
     def __init__(self, client: Client) -> None:
-        self.client = client  # the horde that ``table`` belongs to
+        self.client: Client = client  # the horde that ``table`` belongs to
         self.table = client.table.again()
         self.lane: Lane | None = None  # None while the connection is free
         self.loan = threading.Lock()  # held by the borrower of the connection
