@@ -183,7 +183,7 @@ class Connection(psycopg.Connection[Row]):
         """Return the pieces of a message. psycopg would double long bytes, and copy them often."""
         for name, value in values.items():
             if type(value) is bytes and len(value) >= LONG_BYTES and f"%({name})s" in sql:
-                parts = sql.split(f"%({name})s", 1)
+                parts: Any = sql.split(f"%({name})s", 1)  # each is a part of the literal
                 before, after = (self._bound(part, values, encoding) for part in parts)
                 return [*before, b"decode('", b64encode(value), b"', 'base64')", *after]
         return [psycopg.ClientCursor(self).mogrify(sql, values).encode(encoding)]

@@ -7,8 +7,8 @@ from typing import Any, Generic, Literal, TypeVar, cast, overload
 
 from otpy.behaviours.results import UNSET
 from otpy.process import Dest
+from otpy.runtime._answer_index import Cursor
 from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.answer_index import Cursor
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.names import where
 from otpy.runtime.process_state import CallRequest, Process

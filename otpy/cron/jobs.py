@@ -17,6 +17,7 @@ from typing import Any
 
 from otpy import process
 from otpy.behaviours.isolation import TimeLimit
+from otpy.cron._limits import Limits
 from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR, Limit
 from otpy.cron.arguments import with_arguments
@@ -27,7 +28,6 @@ from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
 from otpy.cron.job_problems import JobProblems
 from otpy.cron.ledger import Claim, End, Ledger, State, Turn
-from otpy.cron.limits import Limits
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Effect, Slot, SlotTransaction
 from otpy.cron.stored_entries import StoredEntries

@@ -31,6 +31,7 @@ from typing import Any, NoReturn
 from otpy._system.dates import datetime
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import DIED, Room, Terms
+from otpy.cron._survey import Load, Survey
 from otpy.cron._tables import REQUESTED, STORED, Row
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
 from otpy.cron.database import (
@@ -49,7 +50,6 @@ from otpy.cron.database import (
     update_all,
 )
 from otpy.cron.open_slots import Settlement
-from otpy.cron.survey import Load, Survey
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 

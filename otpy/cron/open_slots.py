@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.cron._machines import slots as machine
 from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
+from otpy.cron._survey import LONG, Survey
 from otpy.cron._tables import ALONE, KEPT, REPLACED, REQUESTED
 from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
 from otpy.cron.database import (
@@ -26,7 +27,6 @@ from otpy.cron.database import (
     span,
     update_all,
 )
-from otpy.cron.survey import LONG, Survey
 
 if TYPE_CHECKING:
     from otpy.cron.ledger import Turn

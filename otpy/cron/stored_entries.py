@@ -14,13 +14,13 @@ from functools import partial
 from logging import ERROR
 
 from otpy._system.dates import datetime
+from otpy.cron._limits import Limits
 from otpy.cron._machines.slots import Terms, own_key, split_key
 from otpy.cron.claims import Claim, Due
 from otpy.cron.database import chunks
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Entry, Planned
 from otpy.cron.ledger import MAX_STEP, Ledger, Turn
-from otpy.cron.limits import Limits
 from otpy.cron.roster import Roster
 from otpy.cron.stored import COUNTER, StoredRow, StoredTable
 from otpy.cron.timetable import due_slots, time_of

@@ -18,9 +18,9 @@ from functools import partial
 from typing import Any, Literal, NamedTuple, get_args
 
 from otpy._system.thread_locks import RLock
+from otpy.runtime._answer_index import remove_at
 from otpy.runtime._current import THREAD, may_wait, shares_thread
 from otpy.runtime._wakeups import wakes_after_unlocking
-from otpy.runtime.answer_index import remove_at
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import BYPASSING, commonest, newest
 from otpy.runtime.offload import wait_until

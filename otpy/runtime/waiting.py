@@ -5,8 +5,7 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.answer_index import (
+from otpy.runtime._answer_index import (
     Cursor,
     Key,
     give_back,
@@ -16,6 +15,7 @@ from otpy.runtime.answer_index import (
     updated_index,
     version_of,
 )
+from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.marks import expects_exit
@@ -162,7 +162,7 @@ def take_answer(
 ) -> Any:
     """Take the oldest answer with one of the keys and types, or return None, without yielding.
 
-    The cost does not depend on the other messages: see ``answer_index.py``.
+    The cost does not depend on the other messages: see ``_answer_index.py``.
     """
     if not proc.mailbox:
         return None

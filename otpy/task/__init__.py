@@ -79,9 +79,9 @@ from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.isolation import marked
 from otpy.behaviours.results import Done, Exited
 from otpy.runtime import waiting
+from otpy.runtime._answer_index import Cursor
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime._watch.debugger import postponed
-from otpy.runtime.answer_index import Cursor
 from otpy.runtime.arguments import check_function, check_timeout
 from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.process_state import Process

@@ -7,7 +7,9 @@ from functools import partial
 import pytest
 
 from otpy import aio, process
-from otpy.cron import MemoryLedger, survey
+from otpy.cron import Entry, MemoryLedger
+from otpy.cron._limits import Limits
+from otpy.cron._survey import PAGE
 from otpy.runtime._current import current
 from tests.cron.distance import distance, longest_pause  # noqa: F401 - pytest finds it here
 from tests.cron.virtual import MINUTE, Ran, World
@@ -57,12 +59,6 @@ def store(world, tenants, **options):
     world.ask("add_many", entries, ledger=world.ledger)
 
 
-@pytest.fixture
-def small_pages(monkeypatch):
-    monkeypatch.setattr(survey, "PAGE", 20)
-    monkeypatch.setattr(survey, "FRONT", 5)
-
-
 @pytest.mark.parametrize("method", ["send", "send_async"])
 def test_the_entries_of_a_function_share_ten_places_on_each_node(method):
     digests, world = Digests(), World()
@@ -103,6 +99,19 @@ def test_two_crons_of_a_node_share_the_places_and_both_get_some(distance):
     assert {row.attempt for row in world.ask("runs", cron="other")} == {1}
 
 
+def test_crons_that_wait_never_make_the_room_of_another_negative(node):
+    entry = Entry(DAILY, print, name="print")
+    members = [Limits({}) for _ in range(3)]
+    busy, *others = members
+    for one in members:
+        limits = one.add(entry).limits
+    while busy.take(limits):
+        pass
+    for one in others:
+        one.awaited = limits
+    assert [one.room()[limits[-1]] for one in members] == [0, 0, 0]  # it becomes a LIMIT in SQL
+
+
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_slots_wait_beyond_their_grace_and_through_a_restart(end):
     digests, world = Digests(), World()
@@ -117,16 +126,17 @@ def test_slots_wait_beyond_their_grace_and_through_a_restart(end):
     assert (sorted(digests.sent), world.noted("skipped")) == ([*range(1100)], [])
 
 
-def test_a_kill_loses_only_the_runs_that_have_begun(small_pages):
+def test_a_kill_loses_only_the_runs_that_have_begun():
     digests, world = Digests(), World()
-    store(world, range(100))
+    store(world, range(PAGE + 100))
     for node in (A, B):
         world.start([], node, jobs={"digest": digests.send})
     world.let_pass(13.0)
     world.kill(A)
+    digests.seconds = 0.0
     world.let_pass(MINUTE)
-    states = Counter(row.state for row in world.ask("runs", node=B))
-    assert states == {"done": 90, "interrupted": 10}
+    assert len(world.noted("interrupted")) == 10
+    assert len(digests.sent) == len({*digests.sent}) == PAGE + 90
 
 
 def test_max_lateness_and_overlap_skip_a_waiting_slot():
@@ -142,9 +152,9 @@ def test_max_lateness_and_overlap_skip_a_waiting_slot():
     assert digests.sent[10:] == ["often"]
 
 
-def test_other_functions_run_on_time_beside_a_long_line(small_pages):
+def test_other_functions_run_on_time_beside_a_long_line():
     digests, steady, asked, world = Digests(MINUTE), Ran(), Ran(), World()
-    store(world, range(400))
+    store(world, range(2 * PAGE))
     others = [("* * * * * *", steady), ("0 0 1 1 *", lambda slot: asked(slot), {"name": "z"})]
     world.start(others, jobs={"digest": digests.send})
     world.let_pass(13.0)
@@ -165,7 +175,7 @@ def test_a_function_whose_runs_hang_is_reported():
     assert not world.problems()
 
 
-def test_a_run_costs_no_more_behind_a_longer_line(small_pages, distance):
+def test_a_run_costs_no_more_behind_a_longer_line(distance):
     def cost(tenants):
         digests, world = Digests(), World()
         store(world, range(tenants))
@@ -176,5 +186,5 @@ def test_a_run_costs_no_more_behind_a_longer_line(small_pages, distance):
             world.let_pass(10.0)
         return work.steps, distance.steps
 
-    for short, long in zip(cost(200), cost(2000), strict=True):
+    for short, long in zip(cost(2 * PAGE), cost(6 * PAGE), strict=True):
         assert long < 1.5 * short

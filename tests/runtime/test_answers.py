@@ -23,9 +23,9 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.runtime import answer_index
+from otpy.runtime import _answer_index
+from otpy.runtime._answer_index import Cursor
 from otpy.runtime._current import current
-from otpy.runtime.answer_index import Cursor
 from otpy.runtime.mailbox import hold, put_back, queued, take_all
 from otpy.runtime.waiting import take_answer
 from otpy.terms.messages import Response
@@ -138,7 +138,7 @@ class Async(Thread):
 @pytest.mark.parametrize("cls", [Thread, Green, Async])
 def test_a_server_reads_its_backlog_only_once(node, cls):
     server = gen_server.start_link(cls, None)
-    with patch.object(answer_index, "key_of", wraps=answer_index.key_of) as key_of:
+    with patch.object(_answer_index, "key_of", wraps=_answer_index.key_of) as key_of:
         with suspended(server):
             for _ in range(200):
                 gen_server.cast(server, "job")

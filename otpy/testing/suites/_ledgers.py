@@ -13,7 +13,8 @@ import pytest
 from otpy import cron, process
 from otpy._system.dates import datetime
 from otpy.cron import Cron, Slot, SlotLost, SlotRow
-from otpy.cron._machines.slots import Terms
+from otpy.cron._machines.slots import Room, Terms
+from otpy.cron._survey import PAGE
 from otpy.cron.database import Database, instant, micros
 from otpy.cron.ledger import Claim, Due, End, EntryRow, Ledger, State
 from otpy.cron.urls import open_database
@@ -28,7 +29,7 @@ RARELY = "0 0 29 2 *"
 WAIT = 30.0  # seconds; a busy machine needs them
 CLAIM_TIME = 60.0
 CHILD = ("cron", "otpy_cron")
-ROOM = {"default": 9}
+ROOM: Room = {"default": 9}
 
 
 def reporting(seconds: float = 0.0) -> Callable[[Slot], None]:
@@ -203,6 +204,22 @@ class LedgerSuite:
             turn.add([Due("job", "1", instant(1))])
             assert not turn.settle([claim], {"job": Terms()}, ROOM).lost
         assert [(row.state, row.attempt) for row in ledger.rows()] == [("claimed", 2)]
+
+    def test_a_node_finds_more_waiting_slots_than_it_reads_at_once(
+        self, database: Database
+    ) -> None:
+        one, two = Ledger(database, "one", CLAIM_TIME), Ledger(database, "two", CLAIM_TIME)
+        terms = {f"{'aBé'[number % 3]} {number}": Terms() for number in range(PAGE + 50)}
+        with one.turn() as turn:
+            turn.add([Due(name, "1", instant(1)) for name in terms])
+            assert not turn.settle([], terms, {}).run
+        begun: list[str] = []
+        for _ in range(2):
+            with two.turn() as turn:
+                claims = turn.settle([], terms, {"default": PAGE}).run
+                turn.finish_all([End(claim, "done") for claim in claims])
+            begun += [claim.name for claim in claims]
+        assert sorted(begun) == sorted(terms)
 
     def test_a_backfill_runs_what_was_skipped_in_order(self, database: Database) -> None:
         ledger, terms = Ledger(database, "one", CLAIM_TIME), {"job": Terms()}

@@ -1,4 +1,4 @@
-"""Rows about cron entries that are due at once, on a PostgreSQL with its default 100 connections."""
+"""Rows about cron entries that are due at once, on a PostgreSQL with 100 connections."""
 
 import logging
 import time

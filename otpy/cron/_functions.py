@@ -9,7 +9,7 @@ from otpy.behaviours._methods import MethodCall
 from otpy.cron._machines.slots import Function
 from otpy.cron.callables import Call
 from otpy.terms.plain import class_name
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_tuple, type_of
 
 MAX_WRAPPERS = 100  # a wrapper may refer to itself
 
@@ -20,7 +20,7 @@ def function_of(job: Any) -> Function:
         return Function(f"the request {_request_name(job.request)}")
     job, owner = _unwrapped(job)
     if not isinstance(job, FunctionType):  # a class, a callable object or a built-in function
-        named: Any = job if hasattr(job, "__qualname__") else type(job)
+        named = job if hasattr(job, "__qualname__") else type_of(job)
         return Function(named.__qualname__, (named.__module__,))
     # A decorator without ``functools.wraps`` gives different functions the same code.
     inner = [_unwrapped(one)[0] for one in closure_of(job).values() if type(one) is FunctionType]

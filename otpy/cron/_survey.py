@@ -78,7 +78,9 @@ class Survey:
     def _take(self, turn: "Turn", found: list[Row], asked: Iterable[str]) -> None:
         """Put the entries of summary rows into the backlog, and remove the others of ``asked``."""
         backlog = self.backlog
-        rows = [(own_key(name, own) if own else name, *rest) for name, *rest, own in found]
+        rows: list[Row] = [
+            (own_key(name, own) if own else name, *rest) for name, *rest, own in found
+        ]
         self.load(turn, [row[0] for row in rows if row[0] not in backlog], again=True)
         gone = set(asked)
         backlog.long -= gone

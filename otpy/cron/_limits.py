@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from otpy._system.thread_locks import RLock
+from otpy.cron._functions import function_of
 from otpy.cron._machines.slots import Function, Limit, Terms
 from otpy.cron.entry import Entry
-from otpy.cron.functions import function_of
 from otpy.runtime._current import current
 
 QUEUE_LIMIT = 100  # for a queue that is not listed
@@ -67,7 +67,7 @@ class Limits:
         for other in others:
             # Leave a place to a ``Cron`` that waits, or it would wait for this one's whole backlog.
             room -= other.running[limit] or (own > 0 and limit in other.awaited)
-        return room
+        return max(0, room)
 
     def take(self, limits: Collection[Limit]) -> bool:
         """Count a job. Return False if another ``Cron`` has taken its place since ``room``."""

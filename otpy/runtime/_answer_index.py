@@ -26,6 +26,7 @@ from otpy.terms.values import type_of
 Key = Ref | Pid
 WITH_REF = (Down, Response, SpawnReply, GroupJoin, GroupLeave)
 ANSWERS = (tuple, Exit, *WITH_REF)
+_tuple: Any = tuple  # its methods bypass those of a subclass
 
 
 def message_of(item: Any) -> Any:
@@ -41,7 +42,7 @@ def key_of(item: Any) -> Key | None:
     if not issubclass(kind, ANSWERS):
         return None
     if issubclass(kind, tuple):
-        key = tuple.__getitem__(item, 0) if tuple.__len__(item) == 2 else None
+        key = _tuple.__getitem__(item, 0) if _tuple.__len__(item) == 2 else None
     else:
         key = item.pid if issubclass(kind, Exit) else item.ref
     return key if type(key) is Ref or type(key) is Pid else None
