@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from otpy import GenServer, Ok, OtpyError, StoreRefused, gen_server, horde
+from otpy import GenServer, Node, Ok, OtpyError, StoreRefused, gen_server, horde
 from otpy._joining.table import PostgresTable
 from otpy._stores.creation import LOCK
 from otpy.cron.urls import open_database
@@ -24,9 +24,8 @@ def use_keys(url):
 
 
 def use_elections(url):
-    store = Postgres("job", url).store("one", time.monotonic)
-    with closing(without_pool(store)):
-        store.acquire(None, 30.0)
+    with Node() as node, node.attached():  # its end closes the connections of its elections
+        Postgres("job", url).store("one", time.monotonic).acquire(None, 30.0)
 
 
 def use_ledger(url):
