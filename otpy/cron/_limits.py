@@ -56,8 +56,8 @@ class Limits:
     def room(self) -> dict[Limit, int]:
         """Return how many more jobs may run under each limit."""
         with self._shared.lock:
-            others = [one for one in self._shared.living() if one is not self]
-            return {limit: self._room(limit, others) for limit in self._known}
+            others = list(one for one in self._shared.living() if one is not self)
+            return dict((limit, self._room(limit, others)) for limit in self._known)
 
     def _room(self, limit: Limit, others: list["Limits"]) -> int:
         own = self.running[limit]

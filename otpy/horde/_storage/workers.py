@@ -6,7 +6,7 @@ still run its waiting jobs, so that the last saves of its durable servers succee
 """
 
 import threading
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 from weakref import WeakValueDictionary
@@ -71,7 +71,7 @@ class Workers:
     def join(self, server: Pid, table: Table, concurrency: int) -> Client:
         """Add a horde."""
         with self.lock:
-            self.clients = {x: None for x in self.clients if x.server in self.node.procs}
+            self.clients = dict.fromkeys(self._living_clients())
             if (other := next(iter(self.clients), None)) is not None:
                 table = table.beside(other.table)
             client = Client(server, table, min(table.connections, concurrency))
@@ -193,11 +193,15 @@ class Workers:
 
     # Ending the workers that the remaining hordes do not need.
 
+    def _living_clients(self) -> Iterator[Client]:
+        """Yield the hordes that run, because a killed one does not leave."""
+        return (one for one in self.clients if one.server in self.node.procs)
+
     def _needed(self) -> int:
         """Return how many connections the running hordes may keep. The caller holds the lock."""
         count = 0
-        for client in self.clients:
-            count += client.limit if client.server in self.node.procs else 0
+        for client in self._living_clients():
+            count += client.limit
             if count >= MAX_CONNECTIONS:
                 return MAX_CONNECTIONS
         return count
@@ -269,8 +273,7 @@ class Workers:
         """Wait for work. The monitor of one running horde ensures that no worker outlives all."""
         if worker.monitored not in self.node.procs:
             with self.lock:
-                servers = (x.server for x in self.clients if x.server in self.node.procs)
-                worker.monitored = next(servers, None)
+                worker.monitored = next((one.server for one in self._living_clients()), None)
             if worker.monitored is not None:
                 process.monitor(worker.monitored)
             elif not worker.loan.locked():
@@ -307,7 +310,7 @@ class Workers:
         with self.lock:
             lanes = [] if lane.kind == "query" else [lane]
             lanes += list(self.ready) if is_database_gone else []
-            return [job for one in lanes for job in one.begin_outage(error, now)]
+            return list(job for one in lanes for job in one.begin_outage(error, now))
 
     def _clean_up(self, worker: Worker) -> None:
         with self.lock:
