@@ -246,12 +246,12 @@ def end_loan(queue, monkeypatch):
 
 @only("sqlite")
 def test_checks_that_arrive_during_a_loan_share_one_query(queue, end_loan):
-    before = queue.answers
+    before = queue.client.answers
     others = [task.async_(check, queue, "bob") for _ in range(5)]
     eventually(lambda: len(queue.lanes["tags"].arrivals) == 5, PATIENT)
     assert end_loan() == ["1"]
     assert [task.await_(one, PATIENT) for one in others] == 5 * [["2"]]
-    assert queue.answers == before + 2
+    assert queue.client.answers == before + 2
 
 
 @LENDERS

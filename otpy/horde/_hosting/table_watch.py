@@ -99,8 +99,8 @@ class TableWatch:
                 self._find_trouble(queue)
                 lone_failures = 0
             except StoreError:
-                lone_failures = lone_failures + 1 if queue.answers > answers else 0
-            answers = queue.answers
+                lone_failures = lone_failures + 1 if queue.client.answers > answers else 0
+            answers = queue.client.answers
             if lone_failures == LONE_FAILURES:
                 warn_once(self.node, "unsearched_task_table", UNSEARCHED.format(self.horde.name))
             with suppress(StoreError):  # the waker still reports a failing alarm when it is due

@@ -63,7 +63,7 @@ class KeyWatchers:
         has_moved = seen.has_row and seen.pid != loop.proc.pid
         # The watcher may have seen a newer state at another process. If the row check has failed,
         # decline the call rather than answer with an older state.
-        if has_moved and loop.table.checks.failed_after == loop.table.queue.answers:
+        if has_moved and loop.table.checks.failed_after == loop.table.queue.client.answers:
             return decline(loop.proc, call.from_, "unchecked")
         loop.proc.defer_call(call.from_)
         # This process found no row at its start. If the watcher has seen a row version that another

@@ -37,7 +37,7 @@ class Client:
     table: Table
     limit: int  # the most batches that may run at once
     running: int = 0
-    answers: int = 0  # counts the database's answers, to detect that it has gone silent
+    answers: int = 0  # grows while the database answers this horde, or others before its turn
 
 
 class Lane:

@@ -40,11 +40,6 @@ class TableQueue:
         # True from the save of a failed or stuck task until the horde next searches for such tasks.
         self.has_saved_trouble = False
 
-    @property
-    def answers(self) -> int:
-        """A number that grows while the database answers this horde, or others before its turn."""
-        return self.client.answers
-
     def query(self, function: Callable[[Table], T]) -> T:
         """Call ``function(table)`` in a worker, and return the result. Raises ``StoreError``."""
         result: T = self.ask("query", Job(function))
@@ -96,7 +91,7 @@ class TableQueue:
             with ExitStack() as ending:
                 ending.callback(workers.give_back, worker, job)
                 return wait(job, partial(Job.wait, begin=ending.close))
-        workers.note_answer(self.client)
+        self.client.answers += 1
         workers.give_back(worker)
         if not me.alive:
             me.raise_dead()

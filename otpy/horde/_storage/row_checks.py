@@ -51,7 +51,7 @@ class RowChecks:
         self.lock = RLock()  # guards ``pending`` and ``is_watching``
         self.pending: dict[Job, None] = {}
         self.is_watching = False
-        self.failed_after: int | None = None  # ``queue.answers`` when a check last failed
+        self.failed_after: int | None = None  # ``queue.client.answers`` when a check last failed
 
     def valid_after(self, now: float) -> float:
         """Return the time after which a row check must have begun to be still valid at ``now``."""
@@ -71,7 +71,7 @@ class RowChecks:
         Raises ``StoreError``.
         """
         queue = self.queue
-        if self.failed_after == queue.answers:
+        if self.failed_after == queue.client.answers:
             raise StoreError("the database has not answered since the last failed query")
         tags: list[str | None] = queue.check(ids, self._wait)
         self.unchecked.clear()
@@ -84,11 +84,11 @@ class RowChecks:
             self.pending[job] = None
             was_watching, self.is_watching = self.is_watching, True
         if not was_watching:
-            self._watch(queue.answers, 0)
+            self._watch(queue.client.answers, 0)
         try:
             return ask(job)
         except StoreError as error:
-            self.failed_after = queue.answers
+            self.failed_after = queue.client.answers
             queue.outage_log.report(
                 self.unchecked,
                 f"the durable servers of the horde {self.horde} answer from memory, and would "
@@ -107,11 +107,11 @@ class RowChecks:
             with self.lock:
                 jobs = list(self.pending)
                 self.is_watching = bool(jobs)
-            steps = silent_steps + 1 if self.queue.answers == answers else 0
+            steps = silent_steps + 1 if self.queue.client.answers == answers else 0
             for job in jobs if steps >= SILENT_STEPS else ():
                 job.finish(StoreError("the database has not answered for a second"))
             if jobs:
-                self._watch(self.queue.answers, steps)
+                self._watch(self.queue.client.answers, steps)
 
         node = self.node
         node.timers.call_later(SILENCE_STEP, step)
@@ -158,5 +158,5 @@ class RowChecks:
         self.ticked_at = now
         if now - self.other_wrote_at >= OTHER_WRITER_TIME:
             self.other_writer.clear()
-        if self.failed_after != self.queue.answers:
+        if self.failed_after != self.queue.client.answers:
             self.unchecked.clear()

@@ -127,17 +127,11 @@ class Workers:
             worker.loan.release()
             if unfinished is None:
                 self._free(worker)
+            if self.ready:
                 self._dispatch()
-            if unfinished is not None or self._has_too_many():
+            # If the last horde has ended during the loan, the worker must end too.
+            if unfinished is not None or worker.monitored not in self.node.procs:
                 self._wake(worker)
-
-    def note_answer(self, client: Client) -> None:
-        """Count an answer of the database, also for the hordes that only wait for their turn."""
-        self.answers += 1
-        client.answers += 1
-        for lane in list(self.ready):
-            if not lane.client.running:
-                lane.client.answers += 1
 
     # Assigning lanes to workers. The callers hold the lock.
 
@@ -206,9 +200,6 @@ class Workers:
                 return MAX_CONNECTIONS
         return count
 
-    def _has_too_many(self) -> bool:
-        return len(self.workers) > self._needed()
-
     def _spare_workers(self, leaving: Client) -> list[Worker]:
         """Return the workers to end now. The others that are not needed end when they are idle."""
         others = [x for x in (*self.running, *self.ready) if x.client is not leaving]
@@ -252,7 +243,7 @@ class Workers:
             self._clean_up(worker)
 
     def _retires(self, worker: Worker) -> bool:
-        if worker.lane is None and worker in self.workers and self._has_too_many():
+        if worker.lane is None and worker in self.workers and len(self.workers) > self._needed():
             self.workers.remove(worker)
             for other in self.workers:
                 self._wake(other)
@@ -286,7 +277,7 @@ class Workers:
         results: list[Any] | None = None
         try:
             results = lane.run(table, jobs)
-            self.note_answer(lane.client)
+            self._note_answer(lane.client)
         except StoreError as error:
             failure = error
         except Exception as error:  # noqa: BLE001
@@ -300,6 +291,14 @@ class Workers:
                 jobs += self._also_failed(lane, failure, is_silent and table.is_unreachable)
             for job, result in zip(jobs, results or [failure] * len(jobs), strict=True):
                 job.finish(result)
+
+    def _note_answer(self, client: Client) -> None:
+        """Count an answer of the database, also for the hordes that only wait for their turn."""
+        self.answers += 1
+        client.answers += 1
+        for lane in list(self.ready):
+            if not lane.client.running:
+                lane.client.answers += 1
 
     def _also_failed(self, lane: Lane, error: StoreError, is_database_gone: bool) -> list[Job]:
         """Return the waiting jobs that share the fate of a failed batch.
