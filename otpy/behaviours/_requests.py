@@ -74,14 +74,17 @@ class RequestIds:
 
     def __init__(self) -> None:
         self.by_ref: dict[Ref, tuple[RequestId[Any], Any]] = {}
-        self.cursor = Cursor()
+        self.cursor: Cursor | None = None  # made by the first search for an answer
+
+    def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
+        self.by_ref, self.cursor = state[1]["by_ref"], None  # a cursor suits only one mailbox
 
     def add(self, request: RequestId[Any], label: Any) -> None:
         """Add a request. Raises ``BadArgument`` if it is in the collection already."""
         if request.ref in self.by_ref:
             raise BadArgument(f"reqids_add({shown(request)}): it is in the collection already")
         self.by_ref[request.ref] = (request, label)
-        self.cursor = Cursor()
+        self.cursor = None
 
     def __repr__(self) -> str:
         return f"<RequestIds: {len(self.by_ref)}>"
@@ -177,8 +180,10 @@ class PendingResponse:
         return message
 
     def _take(self, me: Process) -> Any:
-        cursor = None if self.reqids is None else self.reqids.cursor
-        return take_answer(me, self.entries, self.kinds, cursor)
+        if (reqids := self.reqids) is None:
+            return take_answer(me, self.entries, self.kinds)
+        reqids.cursor = reqids.cursor or Cursor()
+        return take_answer(me, self.entries, self.kinds, reqids.cursor)
 
     def of(self, message: Any) -> tuple[RequestId[Any], Any]:
         """Return the request that a message answers, and its label.
