@@ -95,11 +95,11 @@ def test_task_03_a_result_that_comes_at_the_end_of_the_time_is_dropped(
 ) -> None:
     """late messages dropped: also one that arrives just before await gives up."""
 
-    def in_vain(where: Any, timeout: Any) -> Any:
+    def in_vain(refs: Any, timeout: Any, cursor: Any) -> Any:
         eventually(
             lambda: process.info(self_pid(), "message_queue_len") == {"message_queue_len": 2}
         )
-        return task.NOTHING
+        return None
 
     def body() -> None:
         t = task.async_(lambda: "late", green=run.green)
