@@ -8,7 +8,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path, PurePath
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -35,6 +35,8 @@ def function_key(function: Any) -> Hashable:
 def _parts(function: Any) -> Hashable:
     if type(function) is partial:
         return _parts(function.func), _value_key(function.args), _named(function.keywords)
+    if type(function) is MethodType:
+        return _parts(function.__func__), _value_key(function.__self__)
     if type(function) is FunctionType:
         return _PARTS.get(function) or _PARTS.setdefault(function, _plain_parts(function))
     try:

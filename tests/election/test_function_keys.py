@@ -2,6 +2,7 @@
 
 import os
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -83,6 +84,7 @@ def count_keys(functions):
         lambda name: partial(reading(name)),
         lambda name: returning((name, os.environ)),
         lambda name: SETTINGS.url,
+        lambda name: Path(name).read_text,
         Settings.returning,
         reading,
     ],
@@ -119,6 +121,7 @@ def test_closures_with_one_variable_are_the_same():
         [counting(0), counting(0)],
         [next(reassigning("A")), next(reassigning("A"))],
         [Settings().url, Settings().url],
+        [Path(name).read_text for name in "AB"],
         [in_module("A"), in_module("B")],
     ],
 )

@@ -12,7 +12,6 @@ from otpy._stores.creation import LOCK
 from otpy.cron.urls import open_database
 from otpy.election import Postgres
 from otpy.horde._storage.table import table_at
-from tests.election.fixtures import without_pool
 from tests.helpers.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
