@@ -88,7 +88,8 @@ def in_database(
     through its mailbox, and keeps its lease until it has stopped. A node that drains asks for no
     more elections. A node begins with one election from each other node, and if such a worker
     fails within its first 10 seconds, the node asks for nothing for a minute, and for longer after
-    each further failure. It still takes over an election that no other node wants.
+    each further failure. It reports this as the problem ``spread_paused``, and still takes over an
+    election that no other node wants.
 
     The nodes need not be connected. To ask for an election, a node writes a row of its own into
     ``otpy_elections``, whose name is ``otpy spread`` and that of the election. With SQLite, the

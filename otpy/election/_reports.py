@@ -7,6 +7,7 @@ from typing import Any
 
 from otpy.election._machine import FOREVER
 from otpy.election._messages import TermRecord, Why
+from otpy.election._shared.pool import Locked
 from otpy.election.store import Blocked, Delayed, Holder, StoreElection, Taken, Undecided, Unrenewed
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -109,8 +110,10 @@ class Reports:
         server.failing[self] = None
         problem = Problem(self.node, LOG, "election_store", server.subject, owner=self.leader)
         server.problem = problem
-        store = f"{self.node.name}: the store of {shown(next(iter(server.failing)).name)}"
-        if (count := len(server.elections)) > 1:
+        is_outage = not isinstance(error, Locked)  # a lock usually concerns only one row
+        named = next(iter(server.failing)) if is_outage else self
+        store = f"{self.node.name}: the store of {shown(named.name)}"
+        if is_outage and (count := len(server.elections)) > 1:
             store += f", which serves {count} of this node's elections,"
         if isinstance(error, StoreRefused):
             problem.report(f"{store} refuses this candidate: {why}", logging.ERROR)

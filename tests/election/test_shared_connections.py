@@ -151,7 +151,7 @@ def test_all_followers_take_over_long_before_the_ttl(store):
 
 
 @SQL
-def test_locked_rows_cost_only_their_own_leases(store):
+def test_locked_rows_cost_only_their_own_leases(store, caplog):
     terms, locked = store.start().lead(), NAMES[:10]
     with store.transaction() as cursor:
         for name in locked:
@@ -161,6 +161,7 @@ def test_locked_rows_cost_only_their_own_leases(store):
         assert len(store.sessions()) <= 5  # with that of the transaction
     terms.lead()
     assert terms.ended == Counter(locked)
+    assert "which serves" not in caplog.text, "this is no outage"
 
 
 HANGING_TRIGGER = {

@@ -243,13 +243,17 @@ def test_a_node_whose_workers_fail_to_start_stops_asking(make_hosts, kind, caplo
     assert hosts.terms_within(45) == 0
     assert hosts.bids("c") == []
     assert caplog.text.count("RuntimeError: this release is broken; GenServer") <= 2
-    assert caplog.text.count("c@sim asks for no more elections for 60 s") == 1
+    (problem,) = hosts.call("c", lambda: current().node.problems.current())
+    assert problem["kind"] == "spread_paused"
+    assert "c@sim asks for no more elections for 60 s" in caplog.text
 
 
-def test_a_node_asks_again_after_a_pause_that_grows(make_hosts):
+def test_a_node_asks_again_after_a_pause_that_grows(make_hosts, caplog):
+    caplog.set_level("INFO", "otpy.election")
     hosts = make_hosts(2)
     hosts.start("b", is_broken=True)
     assert [hosts.terms_within(seconds) for seconds in (55, 20, 100, 25)] == [1, 1, 0, 1]
+    assert caplog.text.count("b@sim asks for elections again") == 2
 
 
 def test_a_broken_node_that_is_mended_gets_its_share_at_once(make_hosts):

@@ -13,7 +13,7 @@ from otpy.election._rows import Row, RowStore
 from otpy.election._spread.bids import PLANNED, PREFIX, node_of, wanted
 from otpy.election.store import StoreElection
 from otpy.runtime._current import current
-from otpy.runtime.problems import duration_text
+from otpy.runtime.problems import Problem, duration_text
 from otpy.runtime.spawning import launch
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import StoreError
@@ -94,6 +94,7 @@ class Balancer:
         self.failed: set[str] = set()
         self.pause = 0.0
         self.paused_until = -math.inf
+        self.paused_by = ""  # the election whose worker has failed
 
     @property
     def interval(self) -> float:
@@ -156,13 +157,7 @@ class Balancer:
             if not self.is_paused:
                 self.pause = FAILURE_PAUSES.after(self.pause)
                 self.paused_until = self.node.clock.now() + self.pause
-                LOG.warning(
-                    "%s asks for no more elections for %s, because the leader of %r has ended "
-                    "soon after it moved here",
-                    self.node.name,
-                    duration_text(self.pause),
-                    elector.name,
-                )
+                self.paused_by = elector.name
         self.trials.discard(name)
 
     # The process.
@@ -177,10 +172,22 @@ class Balancer:
                 if move.elector.make_way(move.token):
                     process.sleep(MOVE_PAUSE)
             process.sleep(max(0.0, until - clock.now()))
+            self._report_pause()
             try:
                 moves = self._balance(next(iter(self.stores.values())))
             except StoreError:  # the candidates' own requests fail too, and are reported
                 moves = []
+
+    def _report_pause(self) -> None:
+        """Show the pause as a problem, because the node looks healthy while it leads nothing."""
+        problem = Problem(self.node, LOG, "spread_paused", self.paused_by)
+        if self.is_paused:
+            problem.report(
+                f"{self.node.name} asks for no more elections for {duration_text(self.pause)}, "
+                f"because the leader of {self.paused_by!r} has ended soon after it moved here"
+            )
+        else:
+            problem.clear(f"{self.node.name} asks for elections again")
 
     def _balance(self, store: RowStore) -> list[Move]:
         """Read the table, write this node's bids, and return the terms that others bid for."""
