@@ -33,6 +33,8 @@ STORES = {  # and the ttl, in seconds
 SEARCHES = {"etcd": 0.5}
 WARM_UP = {"redis": 3.0}  # seconds in which a server that has just started elects nobody
 LONGEST_HAND_OVER = 0.1  # seconds from the end of a lease until the next one leads
+NOTIFIED = Reach("<= 2 x bare", 2.0, "bare requests")
+POLLED = Reach("<= 0.15 s", 0.15)  # followers in MySQL ask ten times a second
 
 
 @contextmanager
@@ -99,7 +101,7 @@ def hand_over(plan: Plan) -> list[Figure]:
                     for who, ends in pairs.items()
                 }
                 found = figures(row, "s", alternate(candidates, 2 * plan.rounds))
-            judge(found, "otpy", Reach("<= 2 x bare", 2.0, "bare requests"))
+            judge(found, "otpy", POLLED if name == "mariadb" else NOTIFIED)
             made += found
     return made
 
