@@ -2,6 +2,7 @@
 
 import logging
 import os
+import re
 import signal
 from collections import Counter
 from contextlib import closing, contextmanager
@@ -161,7 +162,7 @@ def test_locked_rows_cost_only_their_own_leases(store, caplog):
         assert len(store.sessions()) <= 5  # with that of the transaction
     terms.lead()
     assert terms.ended == Counter(locked)
-    assert "which serves" not in caplog.text, "this is no outage"
+    assert re.search(r"the store of 'job-\d' gives no answer", caplog.text), "it is no outage"
 
 
 HANGING_TRIGGER = {

@@ -122,7 +122,8 @@ class Jobs:
         """Remove the job that ``next`` has returned, because a connection runs it."""
         self._pop(self._renewals if job.is_renewal else self._others)
         job.requests = [request for request in job.requests if self._is_useful(request, now)]
-        job.lock_wait = LOCK_WAIT / (1 + len(self._renewals) + len(self._others))
+        share = LOCK_WAIT / (1 + len(self._renewals) + len(self._others))
+        job.lock_wait = min(share, job.statement_time / 2)  # so that the error names the lock
         for request in job.requests:
             request.is_sent = True
 
