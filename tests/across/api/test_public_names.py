@@ -523,6 +523,7 @@ DO_NOT_WAIT = {
     "election.once",  # it returns a child specification
     "horde.after_save",  # the key awaits its function later
     "Cron.init",  # a callback, which otpy calls in a process of its own
+    "Postgres.watch",  # the listener's process waits
     "pykka_child",  # as ``child_spec``: the supervisor calls the function
     "ra.Raft.known_token",  # a callback, as the next one: otpy calls it in a process of its own
     "registry.Registry.init",

@@ -36,6 +36,8 @@ OTHER_ELECTIONS = {
     "SqliteElection": ("store", "it needs a file, and has the same elector as the store in memory"),
     "Sqlite": ("store", "it passes its requests to an SqliteElection"),
     "Database": ("store", "it passes its requests to the election of a database"),
+    "Spread": ("store", "it has the election of a database, and only asks leaders to resign"),
+    "SpreadElection": NEEDS_SERVER,
     "StandIn": ("store", "it is the store in memory"),
     "Replaceable": ("store", "it is an abstract base of stores"),
     "ServerElection": ("store", "it is an abstract base of stores"),
