@@ -65,8 +65,10 @@ class Limits:
             return self._listed.get(limit, QUEUE_LIMIT) - own
         room = FUNCTION_LIMIT - own
         for other in others:
-            # Leave a place to a ``Cron`` that waits, or it would wait for this one's whole backlog.
-            room -= other.running[limit] or (own > 0 and limit in other.awaited)
+            if other.running[limit]:
+                room -= other.running[limit]
+            elif own and limit in other.awaited:
+                room -= 1  # otherwise that ``Cron`` would wait for this one's whole backlog
         return max(0, room)
 
     def take(self, limits: Collection[Limit]) -> bool:

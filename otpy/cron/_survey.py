@@ -63,7 +63,8 @@ class Survey:
         if len(page) == PAGE:
             self._after = page[-1]
         else:
-            self._after, self.is_complete = "" if after else None, True
+            self._after = "" if after else None  # None if one page has held all entries
+            self.is_complete = True
 
     def _latest(self, turn: "Turn") -> list[str]:
         """Return the entries of the slots that have become ready last."""

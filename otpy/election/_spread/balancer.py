@@ -71,7 +71,9 @@ def balancer_of(election: StoreElection) -> "Balancer":
     """Return the current node's balancer for the table of an election."""
     balancers = current().node.own(Balancers)
     key = election._otpy_address, getattr(election, "schema", None)
-    return balancers.get(key) or balancers.setdefault(key, Balancer(key))
+    if key not in balancers:
+        balancers[key] = Balancer(key)
+    return balancers[key]
 
 
 class Balancer:
@@ -242,7 +244,8 @@ class Balancer:
             for elector, store in self.stores.items()
             if store.name in names and elector.may_lead()
         }
-        is_starting, self.last_count = len(ready) > GROWTH * self.last_count, len(ready)
+        is_starting = len(ready) > GROWTH * self.last_count
+        self.last_count = len(ready)
         ignoring = self._ignoring_nodes(held, bidders)
         if is_starting or self.is_paused:
             return set()
@@ -268,7 +271,8 @@ class Balancer:
         by_preference = sorted(
             standing, key=lambda name: (name in self.asked, name not in self.failed, name)
         )
-        return set({holders.get(name): name for name in by_preference}.values())
+        last_by_holder = {holders.get(name): name for name in by_preference}
+        return set(last_by_holder.values())
 
     def _write(self, store: RowStore, tokens: Mapping[str, int], withdrawn: set[str]) -> None:
         candidate, seconds = f"{self.me}/0", BID_INTERVALS * self.interval

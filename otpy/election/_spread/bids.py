@@ -42,7 +42,8 @@ def wanted(
     shares: dict[str, list[str]] = {me: []}
     for name, holder in holders.items():
         bidder = bidders.get(name, me)
-        shares.setdefault(holder or me if bidder == me else bidder, []).append(name)
+        owner = bidder if bidder != me else holder or me  # another node's bid counts as won
+        shares.setdefault(owner, []).append(name)
 
     def cost(name: str) -> tuple[bool, bool, bool, bool, str]:
         """Prefer what is here already, then the earlier choice, then what must move anyway."""
