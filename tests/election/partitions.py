@@ -3,13 +3,15 @@
 A worker's argument is a ``Partition``, whose ``report`` passes each ``Note`` on to the witness.
 """
 
+import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
-from otpy import GenServer, Leader, Ok, election, process, supervisor
+from otpy import GenServer, Leader, Ok, Supervisor, Task, election, pool, process, supervisor
 
 TICK = 0.25  # seconds between two uses of a lease
 
@@ -107,6 +109,43 @@ class AsyncLeadingWorker(Leader, every=TICK):
         partition.note("ends", self.lease)
 
 
+class IsolatedWorker(Worker, isolated=True):
+    pass
+
+
+class Tree(Supervisor):
+    def init(self, partition):
+        return supervisor.init([(Worker, partition)])
+
+
+def work(partition):
+    lease = election.lease()
+    try:
+        while True:
+            partition.note("works", lease)
+            process.sleep(TICK)
+    finally:
+        partition.note("ends", lease)
+
+
+async def work_async(partition):
+    lease = election.lease()
+    try:
+        while True:
+            partition.note("works", lease)
+            await asyncio.sleep(TICK)
+    finally:
+        partition.note("ends", lease)
+
+
+# Further kinds of child, which need a real node. Each function takes a partition.
+OTHER_KINDS = {
+    "supervisor": lambda partition: (Tree, partition),
+    "task": lambda partition: (Task, partial(work, partition)),
+    "async task": lambda partition: (Task, partial(work_async, partition)),
+    "pool": lambda partition: pool.child_spec(Worker, partition, size=1),
+    "isolated": lambda partition: (IsolatedWorker, partition),
+}
 KINDS = {
     "child": Worker,
     "idle child": IdleWorker,
@@ -117,7 +156,10 @@ KINDS = {
 
 
 def child(kind, partition, elected, **options):
-    """Return the specification of a worker of one of the ``KINDS``."""
+    """Return the specification of a worker of one of the ``KINDS`` or ``OTHER_KINDS``."""
+    if kind in OTHER_KINDS:
+        spec = OTHER_KINDS[kind](partition)
+        return supervisor.child_spec(spec, id=partition.name, election=elected, **options)
     module = KINDS[kind]
     if issubclass(module, Leader):
         module = type(module.__name__, (module,), {}, election=elected)

@@ -4,7 +4,6 @@ It appends its notes to a file that all nodes share. ``spreading.py`` starts it.
 """
 
 import json
-import os
 import sys
 import time
 from functools import partial
@@ -30,18 +29,14 @@ def django_election(database):
 
 def main(host, notes, kinds, count, url=None, database=None, by_function=False, **options):
     """Run ``count`` partitions, whose workers take turns through the ``kinds``."""
-    file = os.open(notes, os.O_WRONLY | os.O_APPEND)
     is_broken, lone = options.pop("is_broken", False), options.pop("lone", 0)
     if database is None:
         make = partial(election.in_database, url=(lambda: url) if by_function else url)
     else:
         make = django_election(database)
 
-    def report(note):
-        os.write(file, f"{json.dumps(note)}\n".encode())
-
     def worker(name, number, options):
-        partition = Partition(host, f"{name}-{number}", report, now, is_broken)
+        partition = Partition(host, f"{name}-{number}", partial(report, notes), now, is_broken)
         return child(kinds[number % len(kinds)], partition, make(partition.name, **options))
 
     plain = {name: value for name, value in options.items() if name != "spread"}
@@ -52,6 +47,11 @@ def main(host, notes, kinds, count, url=None, database=None, by_function=False, 
             supervisor.child_spec((otpy.Task, partial(print, "started", flush=True)), id="started"),
         ]
     )
+
+
+def report(notes, note):
+    with open(notes, "ab", buffering=0) as file:
+        file.write(f"{json.dumps(note)}\n".encode())
 
 
 def now():

@@ -9,6 +9,7 @@ from uuid import uuid4
 import pytest
 
 from tests.across.drills.spreading import WAIT, Hosts
+from tests.election.partitions import OTHER_KINDS
 from tests.helpers import releases
 from tests.helpers.waiting import until
 
@@ -141,3 +142,28 @@ def test_the_elections_of_django_spread(make_hosts, database):
     hosts.become_even()
     assert hosts.witness.count_moves() == 3
     assert hosts.witness.count_terms("lone") == 2
+
+
+@each_database
+def test_the_elections_of_django_share_their_connections(make_hosts, database, kind):
+    pytest.importorskip("django")
+    hosts = make_hosts(20, database=database.for_django)
+    hosts.start("a")
+    hosts.become_even()
+    sessions = {
+        "postgres": f"pg_stat_activity WHERE datname = '{database.name}'",
+        "mariadb": f"information_schema.processlist WHERE db = '{database.name}'",
+    }
+    ((count,),) = database.server.sql(f"SELECT count(*) FROM {sessions[kind]}")
+    assert 1 <= count <= 4
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+@pytest.mark.parametrize("child", OTHER_KINDS)
+def test_every_kind_of_child_makes_way_long_before_its_lease_ends(make_hosts, database, child):
+    hosts = make_hosts(2, url=database.url, kinds=[child], spread=True, ttl=10 * WAIT)
+    hosts.start("a")
+    hosts.become_even()
+    hosts.start("b")
+    hosts.become_even()
+    assert hosts.witness.count_moves() == 1
