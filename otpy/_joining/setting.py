@@ -119,7 +119,8 @@ def applied(
     try:
         if "@" not in name:
             name = _completed(name, _given_host(options) or _own_address(table, until))
-        yield name, replace(options, listing=listing, directory=None, discovery=[])
+        listed = replace(options, listing=listing, directory=None, discovery=[])
+        yield name, replace(listed, cluster=database, cluster_name=cluster)
     except BaseException:
         listing.close()
         raise

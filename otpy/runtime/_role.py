@@ -21,6 +21,9 @@ class Role:
         # missing connection matters from then on.
         self.is_service = False
         self.is_apart = False  # True if the node was started with ``cluster="none"``
+        # The URL of ``cluster=``, or its function, if that leads to PostgreSQL or MySQL.
+        self.database: Any = None
+        self.cluster_name = ""  # the name of the cluster in that database
         # False under ``otpy lead``, whose node only runs a command and whose user writes no Python.
         self.has_user_code = True
 
