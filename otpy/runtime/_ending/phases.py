@@ -144,7 +144,7 @@ class LingeringWork:
     def _grace_over(self) -> None:
         if any(getattr(who, "time_to_leave", 0) for who in self.left()):
             # An OS process still has time left to stop. Keep waiting, because unlike a thread, it
-            # can be killed when that time is up.
+            # can be killed when that time is up. The jobs of a term have a limit of their own, too.
             self.begin_grace()
         elif self.holder.sched is not None:
             self.holder.sched.post(None, self._give_up)

@@ -13,16 +13,20 @@ for ``orphan_grace``.
 If the holder ends with "normal", the tasks that its last callback has started get no exit signal,
 and so have ``orphan_grace`` to finish. Older tasks do get the signal, because such a task may
 implement a timeout that must not fire any more.
+
+Unless the term is lost, the successor also waits for the *jobs* that the term has given to thread
+pools: until the deadline of the program's stop if there is one, and else as long as for a member.
 """
 
 import threading
 from collections.abc import Callable
 from logging import WARNING
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from otpy.runtime._current import THREAD
+from otpy.runtime._ending.deadline import WORK
 from otpy.runtime._ending.leftovers import Leftovers
 from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
@@ -35,6 +39,9 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_shutdown, is_word
 from otpy.terms.signals import DownSignal, ExitSignal, From, UnlinkSignal
 from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
 
 LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
@@ -55,6 +62,7 @@ class Term:
         "is_leased",
         "is_over",
         "is_released",
+        "jobs",
         "last_tasks",
         "members",
         "name",
@@ -82,6 +90,7 @@ class Term:
         self.is_done = False  # True if the holder ends because it has no more work, as an idle key
         self.unfinished: dict[Process, None] = {}  # dead members whose code may still run
         self.elsewhere: dict[Pid, Process] = {}  # the owners of linked tasks on other nodes
+        self.jobs: set[Future[Any]] = set()  # those of thread pools that are queued or running
         if is_watched:
             holder.node.threads_beside[self] = WeakSet()
 
@@ -182,6 +191,27 @@ class Term:
                 self.unfinished.pop(proc, None)
         return list(self.unfinished.copy())
 
+    # Jobs.
+
+    def add_job(self, future: "Future[Any]") -> None:
+        """Keep the term until a job of a thread pool has finished, unless the term is lost."""
+        if not (self.is_released or self.holder.node.simulated):
+            self.jobs.add(future)
+            future.add_done_callback(self.jobs.discard)
+
+    def end_of_jobs(self) -> float | None:
+        """Return when the stop of the program has no more time for jobs; None without a stop."""
+        node = self.holder.node
+        above = [x if isinstance(x, Pid) else node.names.whereis(x) for x in self.holder.ancestors]
+        stop = node.deadline.time_of(filter(None, above))
+        return None if stop is None else stop.end_of(WORK)
+
+    @property
+    def time_to_leave(self) -> float:
+        """The seconds for which jobs may keep the holder lingering beyond ``orphan_grace``."""
+        until = self.end_of_jobs() if self.jobs else None
+        return 0.0 if until is None else max(0.0, until - self.holder.node.clock.now())
+
     # The end.
 
     def held_by(self, proc: Process) -> "list[Term]":
@@ -194,7 +224,7 @@ class Term:
             self.was_lost = self.is_lost()
             self._watch_leftovers()
         self.is_over = True
-        return bool(self.members or self.elsewhere or self.running())
+        return bool(self.members or self.elsewhere or self.jobs or self.running())
 
     def _watch_leftovers(self) -> None:
         """Have a warning logged later if threads, asyncio tasks or timers outlive the term."""
@@ -353,7 +383,8 @@ class _EndOfMembers:
         # A holder that its supervisor shuts down lingers for its ``shutdown`` time, too. And unlike
         # a thread, an OS process is worth waiting for, because it is killed when its time is up.
         has_time = now < self.deadline or holder.ending.work is not None
-        if left and (has_time or any(map(_has_leaving_os_process, left))):
+        awaits_members = left and (has_time or any(map(_has_leaving_os_process, left)))
+        if self.awaits_jobs(has_time) or awaits_members:
             node.timers.call_later(self.pause, self.step)
             self.pause = PAUSES.after(self.pause)
             return
@@ -362,6 +393,20 @@ class _EndOfMembers:
                 node.orphans.names_released(holder.pid, proc.offload_tag or proc.pid, [term.name])
         term.is_released = True
         self.done()
+
+    def awaits_jobs(self, has_time: bool) -> bool:
+        """Return whether to go on waiting for jobs. Report those whose time is over."""
+        term, count = self.term, len(self.term.jobs)
+        if count and not (term.was_lost or term.is_lost()):
+            if has_time if term.end_of_jobs() is None else term.time_to_leave > 0:
+                return True
+            jobs = "1 job" if count == 1 else f"{count} jobs"
+            text = (
+                f"the term of {shown(term.name)} ends before {jobs} that it gave to a thread pool"
+            )
+            self.node.deadline.report_loss(LOG, f"{text} could finish", WARNING)
+        term.jobs.clear()
+        return False
 
     def signal(self, starter: Process, proc: Process) -> None:
         """End a member by its starter's exit signal, or by "shutdown" if that would not do it."""

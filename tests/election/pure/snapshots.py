@@ -12,7 +12,7 @@ from otpy.election._messages import TermRecord
 
 NOW = 1000.0  # the time of the candidate's clock at which each snapshot is restored
 # Events happen only at ticks, so these times can be rounded up to a tick without any effect.
-TIMERS = {"due", "not_before", "last_try", "start_until", "next_lookup"}
+TIMERS = {"due", "keep_at", "not_before", "last_try", "start_until", "next_lookup"}
 DURATIONS = {"ttl", "pause", "stall_limit"}
 # The model keeps the session itself, because it renumbers the sessions after each event.
 LEFT_OUT = {"candidate", "draw", "number", "session"}
