@@ -214,15 +214,14 @@ WARNINGS: dict[str, Kind] = {
             "that URL into `OTPY_ELECTION`."
         ),
     ),
-    "fence_at_module_level": Kind(
-        loggers=("otpy.election",),
-        quote="covers only the present transaction",
+    "missing_fence_right": Kind(
+        loggers=("otpy.election", "otpy.cron"),
+        quote="lacks a right that the fence needs",
         cause=(
-            "`election.fence` was called with a connection at the top level of a module. For a "
-            "connection, the fence covers only the present transaction, so this call protects no "
-            "leader."
+            "Your application logs in to the database with another role than otpy does. The fence "
+            "still holds, but it is slower, or a successor must wait for a frozen transaction."
         ),
-        remedy="Call it first in each of the leader's transactions.",
+        remedy="Run the `GRANT` that the message names.",
     ),
     "global_name_on_every_host": Kind(
         loggers=("otpy.global",),
@@ -281,44 +280,6 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="If both should run, give each its own name.",
     ),
-    "uncommitted_block": Kind(
-        loggers=("otpy.election",),
-        quote="block was only a savepoint",
-        cause=(
-            "`election.fence(connection)` was called before psycopg's `with "
-            "connection.transaction():`, so that block was only a savepoint. The callback has "
-            "returned with its writes uncommitted."
-        ),
-        remedy=(
-            "Call the fence inside the block. Do so even if the block only reads, or if you send "
-            "`COMMIT` as SQL and then close the connection, because otpy cannot tell these cases "
-            "from a lost write."
-        ),
-    ),
-    "unfenced_leader": Kind(
-        loggers=("otpy.election",),
-        quote="uses a database that has election.fence, but it is not elected in that database",
-        cause=(
-            "A leader uses a fenced database, but was elected elsewhere. Its transactions are not "
-            "fenced, so they may commit while its successor is working."
-        ),
-        remedy=(
-            "Elect it in that database with `election.in_database`, or in Django with "
-            "`DatabaseElection`."
-        ),
-    ),
-    "unfenced_statement": Kind(
-        loggers=("otpy.election",),
-        quote="sends a statement that cannot run in a transaction",
-        cause=(
-            "A leader has sent a statement that cannot run in a transaction, such as `VACUUM`. The "
-            "fence checks the lease before the statement, but a successor does not end it."
-        ),
-        remedy=(
-            "Make sure that the statement does no harm if it is still running when another leader "
-            "begins."
-        ),
-    ),
     "unsafe_election_database": Kind(
         loggers=("otpy.election",),
         quote="an election may have two leaders, because of",
@@ -349,16 +310,6 @@ WARNINGS: dict[str, Kind] = {
             "the function in a task with `isolated=True`. If the term has lost a lease, otpy logs "
             "the message every time, and this name does not apply to it."
         ),
-    ),
-    "writing_follower": Kind(
-        loggers=("otpy.election",),
-        quote="but goes on writing to the database",
-        cause=(
-            "A process that no longer leads has written to the database, for example from a timer "
-            "that outlived its term. The fence does not cover a follower, so these writes commit "
-            "beside those of the next leader."
-        ),
-        remedy="Do the leader's work in `handle_tick`, or in a linked task that `elected` starts.",
     ),
     # Cron.
     "cron_on_every_host": Kind(
@@ -418,16 +369,6 @@ WARNINGS: dict[str, Kind] = {
             "writes, so cron may repeat or miss a run."
         ),
         remedy="Change the setting as the message says.",
-    ),
-    "write_outside_slot_transaction": Kind(
-        loggers=("otpy.django",),
-        quote="which covers only the ledger's own connection",
-        cause=(
-            "A job has written to a Django database inside `slot.transaction()`, but that "
-            "transaction belongs to another connection. The writes are not rolled back with it, so "
-            "another attempt repeats them."
-        ),
-        remedy="Give `Cron` a `DatabaseLedger` for that database.",
     ),
     # Databases, web servers and metrics.
     "bad_database_port": Kind(

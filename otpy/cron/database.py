@@ -14,6 +14,7 @@ from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
     from otpy.cron._redis_history import History
+    from otpy.election._fence.places import Place
 
 T = TypeVar("T")
 
@@ -131,6 +132,11 @@ class Database(ABC):
     @property
     def locked_since(self) -> float | None:
         """The monotonic time since which a job's transaction keeps all others out, if it does."""
+        return None
+
+    @property
+    def place(self) -> "Place | None":
+        """Where the fence finds the slots once ``open`` has returned, or None if it cannot."""
         return None
 
     def need(self, fetch: Callable[["History"], T]) -> T | None:  # noqa: B027 - SQL sees all rows

@@ -17,6 +17,7 @@ from typing import Any
 
 from otpy import process
 from otpy.behaviours.isolation import TimeLimit
+from otpy.cron._claim_term import ClaimTerm
 from otpy.cron._limits import Limits
 from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR, Limit
@@ -35,6 +36,7 @@ from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import WORK
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
 from otpy.runtime.spawning import launch
 from otpy.terms.errors import ReceiveTimeout, StartError
 from otpy.terms.messages import Down
@@ -89,6 +91,13 @@ class Running:
     limit_timer: Ref | None = None
     check_timer: Ref | None = None
     declared: str | None = None  # the name of a stored entry's job
+    term: ClaimTerm | None = None  # None unless the ledger's database fences the job
+
+    def attach(self, proc: Process) -> None:
+        """Take on the process of the job, before it runs."""
+        self.code.add_process(proc)
+        if self.term is not None:
+            self.term.cover(proc)
 
     @property
     def is_in_the_way(self) -> bool:
@@ -226,9 +235,11 @@ class Jobs:
         slot = Slot(claim.name, claim.at, claim.attempt, claim.id, transaction)
         runner = self.runner(job, slot)
         body = Attempt(runner, slot)
+        if (place := self.database.place) is not None:
+            job.term = ClaimTerm(self.me, claim, self.database, place)
         try:
             proc, ref = launch(
-                self.me, runner.kind, body, link=True, monitor=True, attach=job.code.add_process
+                self.me, runner.kind, body, link=True, monitor=True, attach=job.attach
             )
         except StartError as error:  # the system has no more threads
             LOG.warning("%s: %s has to wait: %s", self.node.name, claim.id, error)
@@ -378,6 +389,8 @@ class Jobs:
         if job.is_recorded:
             return
         job.is_recorded = True
+        if job.term is not None:
+            job.term.finish(has_succeeded=outcome.state == "done")
         state, text, until = outcome.state, outcome.reason, None
         if text is not None:  # PostgreSQL stores no character 0
             text = sendable(text[:MAX_REASON_LENGTH]).replace("\0", "?")

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from otpy.cron._fence import sweep
 from otpy.cron._machines import slots as machine
 from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
 from otpy.cron._survey import LONG, Survey
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from otpy.cron.ledger import Turn
 
 MAX_LAPSED = 20  # claims that one transaction takes over; each costs a round trip
+SWEEP_INTERVAL = 0.2  # seconds between two attempts to end the transactions of a lapsed claim
 LONG_LINE = 100  # ready entries of a queue beyond which an entry that is due again goes first
 COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason, started"
 WAITING = f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state = 'waiting'"
@@ -194,12 +196,15 @@ class Settlement:
             for row in expired
             if row.holder not in alive and not (row.holder == self.holder and row.claim in own)
         ]
-        trusts_at = self.turn.ledger.trusts_at
+        trusts_at, place = self.turn.ledger.trusts_at, self.turn.ledger.database.place
         for number, row in enumerate(expired):
             is_dead = trusts_at <= self.now and (number < MAX_LAPSED or row.key not in self.terms)
-            found[row.name, row.slot] = "lapsed" if is_dead else "silent"
             if not is_dead:
                 self.again.append(max(trusts_at, self.now))
+            elif place is not None and not sweep(self.made, row.claim, place):
+                is_dead = False
+                self.again.append(self.now + span(SWEEP_INTERVAL))
+            found[row.name, row.slot] = "lapsed" if is_dead else "silent"
         return found
 
     def _waiting(self, names: list[str], new: Collection[str]) -> list[_Row]:

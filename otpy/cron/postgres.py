@@ -33,6 +33,7 @@ from otpy.cron.database import (
     check_format,
     stored_format,
 )
+from otpy.election._fence.places import Place, find_server
 from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -169,6 +170,7 @@ class PostgresDatabase(Database):
         self._checked_at = -INFINITE  # when the connection last told the time
         self._is_checked = False  # whether what only deserves a warning has been looked at
         self._heartbeat: _Heartbeat | None = None
+        self._place: Place | None = None
         self._found_schema: str | None = None  # the schema to which the search path has led
 
     def in_schema(self, schema: object) -> "PostgresDatabase":
@@ -207,6 +209,7 @@ class PostgresDatabase(Database):
             missing = [table for table in ADDED_TABLES if not self.may_use(made, table)]
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
+        self._place = self._find_place()
         if not has_index:
             self._add_index()
         if not all(map(self._migrate, missing)) and not self._is_checked:
@@ -214,6 +217,15 @@ class PostgresDatabase(Database):
         if not self._is_checked:
             warn_if_exposed(self.read, *TABLES, *ADDED_TABLES)
         self._is_checked = True
+
+    def _find_place(self) -> Place:
+        ((database, role),) = self.read("SELECT current_database()::text, session_user::text")
+        server = find_server(lambda query: self.read(query)[0])
+        return Place(server, database, self._found_schema or "", "otpy_cron_slot", role)
+
+    @property
+    def place(self) -> Place | None:
+        return self._place
 
     def _migrate(self, table: str) -> bool:
         script = self.again().qualified(SCRIPTS[table])

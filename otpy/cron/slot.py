@@ -10,9 +10,10 @@ from otpy._system import clocks
 from otpy._system.dates import datetime
 from otpy.cron._sqlite_lock import is_locked_out
 from otpy.cron.ledger import Claim, End, Ledger, Turn
+from otpy.election._fence.guard import SLOT_CONNECTION
 from otpy.runtime._current import current_or_none
 from otpy.runtime.framework import JOINED
-from otpy.terms.errors import BadArgument, OtpyError, StoreError, StoreRefused
+from otpy.terms.errors import BadArgument, LeaseLost, StoreError, StoreRefused
 
 T = TypeVar("T")
 LEAST_IDLE_LIMIT = 6.0  # seconds for which a job's transaction may be silent, with any claim_time
@@ -20,7 +21,7 @@ LOCK_WAIT = 300.0  # further seconds for SQLite's lock; limited, because the job
 RETRY_INTERVAL = 0.5  # seconds between two attempts to reach the ledger
 
 
-class SlotLost(OtpyError):
+class SlotLost(LeaseLost):
     """The slot belongs to another node or has ended, so its transaction must not be committed."""
 
 
@@ -48,6 +49,9 @@ class Slot:
         database. Only what you write through this connection can happen exactly once, whatever
         fails. If another node has taken the slot over, the block rolls back and raises
         ``SlotLost``. The connection blocks, so there is no ``async with``.
+
+        Another connection would commit by itself, so a write inside the block raises
+        ``BadArgument`` if it goes through another alias of Django, or through a fenced engine.
 
         Make the block the job's last step, because the commit ends the slot. A later exception is
         only logged, and a second block raises ``SlotLost``.
@@ -140,6 +144,8 @@ class SlotTransaction:
             if (framework := JOINED.framework) is not None:
                 cleanup.enter_context(framework.beside_transaction(self.database, self.claim.name))
             self._patiently(self._begin)
+            cleanup.callback(SLOT_CONNECTION.set, SLOT_CONNECTION.get())
+            SLOT_CONNECTION.set(self._made.connection)
             self._cleanup = cleanup.pop_all()
         return self._made.connection
 
@@ -159,6 +165,7 @@ class SlotTransaction:
             except BaseException as failure:
                 self._open.__exit__(type(failure), failure, failure.__traceback__)
                 raise
+            SLOT_CONNECTION.set(None)  # Django's ``on_commit`` may write anywhere
             try:
                 self._open.__exit__(None, None, None)
             except Exception:

@@ -1,6 +1,5 @@
 """Django as the framework of this program (``runtime/framework.py``)."""
 
-import re
 from collections.abc import AsyncGenerator, Generator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from contextvars import ContextVar
@@ -18,15 +17,16 @@ from otpy.django._databases import address_of
 from otpy.django._ledger import DatabaseLedger, StandInLedger
 from otpy.django._settings import IN_SETTINGS, Settings, is_testing, read_settings
 from otpy.django._store import DatabaseStore
-from otpy.runtime._mistakes import warning_named
+from otpy.election._fence.guard import SLOT_CONNECTION
+from otpy.election._fence.statements import is_write, text_of
 from otpy.runtime.logger import logger
+from otpy.terms.errors import BadArgument
 
 LOG = logger("otpy.django")
-WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE)\b", re.IGNORECASE)
 NOT_COVERED = (
-    "the cron entry %r writes to DATABASES[%r] inside slot.transaction(), which covers only the "
-    "ledger's own connection. These writes are not rolled back with it, and another attempt "
-    'repeats them. Give Cron the option {"ledger": DatabaseLedger(%r)}'
+    "the cron entry {entry!r} writes to DATABASES[{alias!r}] inside slot.transaction(), which "
+    "covers only the ledger's own connection, so another attempt would repeat the write. Give Cron "
+    'the option {{"ledger": DatabaseLedger({alias!r})}}, or move the write out of the block'
 )
 # The connections that the async ORM has opened for a scope. Its thread inherits the variable.
 _OPENED: ContextVar[list[object] | None] = ContextVar("otpy_django_opened", default=None)
@@ -96,22 +96,14 @@ class Django:
 
     @contextmanager
     def beside_transaction(self, ledger: object, entry: str) -> Generator[None, None, None]:
-        """Warn once for each database that this thread writes to, other than the ledger's."""
-        known = set[str]()
-        if isinstance(ledger, DatabaseLedger) and not isinstance(ledger, StandInLedger):
-            known.add(ledger.using)
+        """Refuse this thread's writes to any database other than the ledger's."""
+        is_ours = isinstance(ledger, DatabaseLedger) and not isinstance(ledger, StandInLedger)
+        covered = getattr(ledger, "using", None) if is_ours else None
 
         def watch(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
-            alias = context["connection"].alias
-            if alias not in known and isinstance(sql, str) and WRITE.match(sql):
-                known.add(alias)
-                LOG.warning(
-                    NOT_COVERED,
-                    entry,
-                    alias,
-                    alias,
-                    extra=warning_named("write_outside_slot_transaction"),
-                )
+            alias, is_open = context["connection"].alias, SLOT_CONNECTION.get() is not None
+            if is_open and alias != covered and is_write(text_of(sql)):
+                raise BadArgument(NOT_COVERED.format(entry=entry, alias=alias))
             return execute(sql, params, many, context)
 
         with ExitStack() as stack:

@@ -21,6 +21,7 @@ from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
+from otpy.election._fence.places import Place
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError
 
@@ -45,8 +46,8 @@ class DatabaseLedger(Database):
 
     With this ledger, ``slot.transaction()`` opens a ``transaction.atomic()`` block in the same
     database, so the transaction covers your changes to models. The ledger can also be a URL, but
-    ``slot.transaction()`` then does not cover your models. otpy logs a warning if it sees you write
-    to them inside the block.
+    ``slot.transaction()`` then does not cover your models. A write to them inside the block
+    raises ``BadArgument``.
     """
 
     has_snapshots = True
@@ -161,6 +162,10 @@ class DatabaseLedger(Database):
         finally:
             if made.is_limited and connection.vendor == "mysql":
                 connection.close()  # its short limit belongs to the session
+
+    @property
+    def place(self) -> Place | None:
+        return None if self._own is None else self._own.place
 
     @property
     def may_conflict(self) -> bool:

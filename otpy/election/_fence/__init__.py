@@ -1,4 +1,4 @@
-"""The fence: once a new leader has begun, PostgreSQL commits nothing from a former leader.
+"""The fence: once a new leader has begun, the database commits nothing from a former leader.
 
 Two rules make that true:
 
@@ -10,16 +10,19 @@ Two rules make that true:
 
 So an old transaction has committed before the new term, or the sweep has rolled it back, or it
 fails its check. Marks do not block each other. They are released when their transaction ends, so
-they also work through a connection pooler.
+they also work through a connection pooler. The claim of a cron job takes the place of a lease, and
+``cron/_fence.py`` has its part.
 
 | file | has |
 |---|---|
 | ``mark.py``, ``sweep.py`` | the SQL of the two rules |
+| ``places.py`` | which database a connection leads to, and with what rights |
 | ``leases.py`` | what the node knows about the terms of the calling code |
+| ``followers.py`` | the term in which a former leader may only read |
 | ``guard.py`` | the steps around each statement and commit, for all libraries |
-| ``followers.py`` | the warning for a former leader that goes on writing |
 | ``side_effects.py`` | the notes on errors that the fence has caused |
-| ``statements.py`` | the patterns of SQL for that warning and those notes |
-| ``for_*.py`` | the hooks into SQLAlchemy, Django and plain connections |
+| ``statements.py`` | patterns of SQL |
+| ``for_*.py`` | the guards for SQLAlchemy, Django and plain connections |
+| ``hooks.py`` | every change that the fence makes to Python and to other libraries |
 | ``api.py`` | ``election.fence`` |
 """

@@ -3,9 +3,8 @@
 import sys
 from typing import Any
 
+from otpy.election._fence import hooks
 from otpy.election._fence.guard import unsupported
-from otpy.election._reports import LOG
-from otpy.runtime._mistakes import warning_named
 from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import BadArgument, WouldBlockLoop
 from otpy.terms.plain import class_name
@@ -114,25 +113,23 @@ def fence(database: object) -> None:
         from otpy.election._fence import for_django
 
         for_django.check_alias(database)
-        for_django.fence_alias(database)
+        hooks.insist_on_alias(database)
     elif _is_instance(database, "sqlalchemy.ext.asyncio.AsyncEngine"):
         fence(given.sync_engine)
     elif _is_instance(database, "sqlalchemy.Engine"):
-        from otpy.election._fence.for_sqlalchemy import fence_engine
-
-        fence_engine(given)
+        hooks.insist_on_engine(given)
     elif _is_instance(
         database, "psycopg.Connection", "psycopg2.extensions.connection", "sqlite3.Connection"
     ):
         from otpy.election._fence.for_connections import ConnectionGuard
 
         if sys._getframe(1).f_code.co_name == "<module>":
-            LOG.warning(
+            raise BadArgument(
                 "election.fence(connection) covers only the present transaction, so it protects "
-                "no leader from the top level of a module. Call it first in each transaction",
-                extra=warning_named("fence_at_module_level"),
+                "no leader from the top level of a module. Call it first in each transaction"
             )
-        ConnectionGuard(database, _is_instance(database, "sqlite3.Connection")).fence()
+        vendor = "sqlite" if _is_instance(database, "sqlite3.Connection") else "postgresql"
+        ConnectionGuard(database, vendor).fence()
     elif _is_instance(database, "psycopg.AsyncConnection"):
         raise WouldBlockLoop(
             "election.fence has to wait for an async connection; use await aio.election.fence(...)"

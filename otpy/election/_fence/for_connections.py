@@ -1,12 +1,12 @@
 """The fence for one transaction on a plain connection of psycopg, psycopg2 or sqlite3."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from otpy.election._fence.guard import IDLE, Guard, Transaction, send_unprepared
-from otpy.election._fence.savepoints import watch_for_block
+from otpy.election._fence import hooks
+from otpy.election._fence.guard import Guard, Transaction, values_of
 from otpy.runtime.tasks import awaited_result
 from otpy.terms.errors import BadArgument, OtpyError
 
@@ -21,47 +21,37 @@ ABORT = "DO $$ BEGIN RAISE 'otpy: the fence has refused this transaction'; END $
 class ConnectionGuard(Guard):
     """The fence for a connection whose statements otpy does not see."""
 
-    def __init__(self, connection: Any, is_sqlite: bool = False) -> None:
-        super().__init__(Transaction(), is_sqlite)
-        self.connection = connection
+    def __init__(self, connection: Any, vendor: str = "postgresql") -> None:
+        super().__init__(connection, Transaction(), vendor, insists=True)
 
     def fence(self) -> None:
-        """Mark the current transaction, if the calling code belongs to a leader's term.
+        """Mark the current transaction, if the calling code belongs to a term.
 
         If no transaction is open yet, the statement that sets the mark begins one.
         """
         try:
-            if marks := self.check_leases():
+            if marks := self.needed_marks():
                 self._check_transaction()
                 begins_transaction = self.is_idle()
                 self.mark(marks)
                 if begins_transaction:
-                    watch_for_block(self.connection)
+                    hooks.refuse_block(self.driver)
         except OtpyError:
             self.roll_back()
             raise
         except Exception as error:
-            if self.connection.closed and (lost := self.explain_disconnect(error)):
+            if self.driver.closed and (lost := self.explain_disconnect(error)):
                 raise lost from error
             raise
 
     def _check_transaction(self) -> None:
-        if getattr(self.connection, "_tpc", None):
+        if getattr(self.driver, "_tpc", None):
             self.refuse_two_phases()
         if self.is_idle() and self.has_autocommit():
             raise BadArgument(
                 "election.fence(connection) covers one transaction, but this connection has "
                 "autocommit. Call the function inside `with connection.transaction():`"
             )
-
-    def is_idle(self) -> bool:
-        return bool(self.connection.info.transaction_status == IDLE)
-
-    def has_autocommit(self) -> bool:
-        return bool(self.connection.autocommit)
-
-    def send(self, statement: str) -> None:
-        send_unprepared(self.connection, statement)
 
     def roll_back(self) -> None:
         """Leave the transaction aborted, so that a caller who ignores the error cannot go on."""
@@ -73,8 +63,12 @@ class ConnectionGuard(Guard):
 class AsyncConnectionGuard(ConnectionGuard):
     """The fence for psycopg's ``AsyncConnection``. Its methods run under ``run_sync``."""
 
-    def send(self, statement: str) -> None:
-        awaited_result(self.connection.execute(statement, prepare=False))
+    def send(self, statement: str) -> Sequence[Any]:
+        cursor = awaited_result(self.driver.execute(statement, prepare=False))
+        return values_of(awaited_result(cursor.fetchone())) if cursor.description else ()
+
+    def undo(self) -> None:
+        awaited_result(self.driver.rollback())
 
     def wait_for(self, function: Callable[..., T], *args: Any) -> T:
         result: T = awaited_result(asyncio.to_thread(super().wait_for, function, *args))

@@ -1,29 +1,32 @@
-"""The fence for a database of Django's ``DATABASES``.
+"""The fence for the databases of Django's ``DATABASES``.
 
-It wraps methods of Django's classes for cursors and connections. ``execute_wrapper`` would not do,
-because it reaches neither commits nor the connections that other threads have opened already.
+``hooks.py`` wraps methods of Django's classes for cursors and connections. ``execute_wrapper``
+would not do, because it reaches neither commits nor the connections of other threads.
 """
 
 import os
 import sys
-from collections.abc import Callable, Generator
+from collections import defaultdict
+from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
-from functools import cache, partial, wraps
+from functools import partial
 from typing import Any
 
 from django import db
 from django.conf import settings
-from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.utils import CursorWrapper
 
-from otpy.behaviours.isolation import repeat_in_isolated_terms
-from otpy.election._fence.guard import IDLE, Guard, Transaction, send_unprepared, unsupported
+from otpy.election._fence.guard import Guard, Transaction, unsupported
+from otpy.election._fence.leases import has_terms, marks_of
+from otpy.election._fence.places import PLACES, Place
+from otpy.runtime._ending import origins
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address
 
 Method = Callable[..., Any]
 KEY = "otpy_fence"  # the attribute in which a Django connection stores its ``Transaction``
-FENCED: set[str] = set()  # the fenced aliases; global, because ``DATABASES`` is global too
+# These two are global, because ``DATABASES`` is global too.
+INSISTED = set[str]()  # the aliases for which the program has called ``election.fence``
+_CHECKED = defaultdict[str, set[Place]](set)  # the places for which an alias's rights are checked
 
 
 def check_alias(alias: str) -> None:
@@ -43,39 +46,27 @@ def check_alias(alias: str) -> None:
         raise unsupported(vendor)
 
 
-def fence_alias(alias: str) -> None:
-    """Fence the connections of all threads, including the open ones."""
-    _wrap_methods()
-    FENCED.add(alias)
-    repeat_in_isolated_terms(fence_alias, alias)
-
-
 class DjangoGuard(Guard):
     """The fence for one thread's connection."""
 
-    def __init__(self, database: Any) -> None:
-        if not hasattr(database, KEY):
-            setattr(database, KEY, Transaction())
-        super().__init__(getattr(database, KEY), database.vendor == "sqlite")
+    def __init__(self, database: Any, transaction: Transaction) -> None:
+        insists = database.alias in INSISTED
+        super().__init__(database.connection, transaction, database.vendor, insists)
         self.database = database
-        self.driver = database.connection
 
-    def is_idle(self) -> bool:
-        return bool(self.driver.info.transaction_status == IDLE)
-
-    def has_autocommit(self) -> bool:
-        return bool(self.driver.autocommit)
-
-    def send(self, statement: str) -> None:
+    def send(self, statement: str) -> Sequence[Any]:
         with self.database.wrap_database_errors:
-            send_unprepared(self.driver, statement)
+            return super().send(statement)
 
     def roll_back(self) -> None:
         self.database.rollback()  # this also discards the ``on_commit`` callbacks
 
+    def is_connection(self, connection: object) -> bool:
+        return connection is self.database
+
     @contextmanager
     def explaining_errors(self) -> Generator[None, None, None]:
-        """Turn a lost connection into ``LeaseLost`` if the leader's term is over."""
+        """Turn a lost connection into ``LeaseLost`` if the term is over."""
         try:
             yield
         except db.Error as error:
@@ -87,57 +78,45 @@ class DjangoGuard(Guard):
             raise
 
 
-@cache
-def _wrap_methods() -> None:
-    for cls, names, wrap in (
-        (CursorWrapper, ("execute", "executemany", "callproc"), _executing),
-        (BaseDatabaseWrapper, ("commit",), _committing),
-        (BaseDatabaseWrapper, ("commit", "rollback", "connect"), _ending_transaction),
-    ):
-        for name in names:
-            method = getattr(cls, name)
-            setattr(cls, name, wraps(method)(wrap(method)))
+def _guard(database: Any) -> DjangoGuard | None:
+    """Return the guard for a connection, or None if the calling code needs none."""
+    insists = database.alias in INSISTED
+    if database.connection is None or not (insists or database.vendor == "postgresql"):
+        return None
+    if not origins.with_terms(has_terms if insists else marks_of):
+        vars(database).pop(KEY, None)  # the fence no longer knows what happens to the transaction
+        return None
+    return DjangoGuard(database, vars(database).setdefault(KEY, Transaction()))
 
 
-def _is_fenced(database: Any) -> bool:
-    return database.alias in FENCED and database.connection is not None
+def execute(method: Method, cursor: Any, *args: Any, **named: Any) -> Any:
+    """Call a method of a cursor that sends a statement."""
+    database = cursor.db
+    if database.vendor == "postgresql" and len(checked := _CHECKED[database.alias]) < len(PLACES):
+        DjangoGuard(database, Transaction()).check_rights(checked)
+    if (guard := _guard(database)) is None:
+        return method(cursor, *args, **named)
+    with guard.explaining_errors():
+        statement = args[0] if args else named.get("sql")
+        return guard.execute(statement, partial(method, cursor, *args, **named))
 
 
-def _executing(method: Method) -> Method:
-    def execute(cursor: Any, *args: Any, **named: Any) -> Any:
-        run = partial(method, cursor, *args, **named)
-        if not _is_fenced(cursor.db):
-            return run()
-        guard = DjangoGuard(cursor.db)
-        with guard.explaining_errors():
-            return guard.execute(args[0] if args else named.get("sql"), run)
-
-    return execute
+def commit(method: Method, database: Any) -> None:
+    """Call the method that commits."""
+    if (guard := _guard(database)) is None:
+        method(database)
+        return
+    with guard.explaining_errors():
+        guard.commit(partial(end_transaction, method, database))
 
 
-def _committing(method: Method) -> Method:
-    def commit(database: Any) -> None:
-        if not _is_fenced(database):
-            method(database)
-            return
-        guard = DjangoGuard(database)
-        with guard.explaining_errors():
-            guard.commit(partial(method, database))
-
-    return commit
-
-
-def _ending_transaction(method: Method) -> Method:
-    """Wrap a method that ends a transaction, so that the fence forgets the transaction's marks.
+def end_transaction(method: Method, database: Any) -> None:
+    """Call a method that ends a transaction, and forget the transaction's marks.
 
     This cannot wait for the next transaction, which may begin with a statement that the fence does
     not see, such as COPY.
     """
-
-    def end(database: Any) -> None:
-        try:
-            method(database)
-        finally:
-            setattr(database, KEY, Transaction())
-
-    return end
+    try:
+        method(database)
+    finally:
+        vars(database).pop(KEY, None)

@@ -1,153 +1,164 @@
 """The fence for an engine of SQLAlchemy.
 
-It wraps methods of the engine's dialect, through which all connections reach their driver.
-SQLAlchemy's events would not do, because they cannot surround a statement or undo a commit.
+``hooks.py`` wraps methods of the engine's dialect, through which all connections reach their
+driver. SQLAlchemy's events would not do, because they cannot surround a statement or undo a commit.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any, TypeVar
 
-from sqlalchemy import Connection, Engine, event
+from sqlalchemy import Connection, Engine
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.util import await_only
 
-from otpy.behaviours.isolation import repeat_in_isolated_terms
-from otpy.election._fence.guard import IDLE, Guard, Transaction, send_unprepared, unsupported
+from otpy.election._fence.guard import Guard, Transaction, unsupported
+from otpy.election._fence.leases import has_terms, marks_of
+from otpy.election._fence.places import PLACES, Place
+from otpy.runtime._ending import origins
 from otpy.terms.errors import LeaseLost
 
+# Relies on internals of pg8000: a connection's ``_transaction_status``. Without that attribute, a
+# leader's statements through that driver raise AttributeError. Check with
+# tests/election/fence/test_engines.py.
+
 T = TypeVar("T")
-DRIVERS = ("psycopg", "psycopg2", "asyncpg")
-# The key of the ``Transaction`` in a connection's ``info``. An attribute with the same name shows
-# that a dialect is already fenced.
-KEY = "otpy_fence"
+DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pg8000")
+KEY = "otpy_fence"  # the key of the ``Transaction`` in a connection's ``info``
 
 
-def fence_engine(engine: Engine) -> None:
-    """Fence all connections of an engine, including the open ones. Raises ``BadArgument``."""
-    dialect = engine.dialect
-    if dialect.name != "sqlite" and not (
-        dialect.name == "postgresql" and dialect.driver in DRIVERS
-    ):
-        raise unsupported(f"{dialect.name}+{dialect.driver}")
-    if hasattr(dialect, KEY):
-        return
-    for name, wrapper in WRAPPERS.items():
-        setattr(dialect, name, partial(wrapper, dialect, getattr(dialect, name)))
-    event.listen(engine, "handle_error", _explain_error, retval=True)
-    setattr(dialect, KEY, True)
-    repeat_in_isolated_terms(fence_engines_at, _address(engine))
-
-
-def fence_engines_at(address: str) -> None:
-    """Fence each engine that connects to ``address``.
-
-    This runs in an isolated child, which creates its own engines instead of sharing its parent's.
-    """
-
-    def connected(connection: Connection) -> None:
-        if _address(connection.engine) == address:
-            fence_engine(connection.engine)
-
-    event.listen(Engine, "engine_connect", connected)
-
-
-def _address(engine: Engine) -> str:
+def address_of(engine: Engine) -> str:
+    """Return what identifies an engine in an isolated child, which creates its own engines."""
     return engine.url.render_as_string(hide_password=True)
+
+
+def check_engine(engine: Engine) -> None:
+    """Raise ``BadArgument`` unless an engine can be fenced."""
+    name, driver = engine.dialect.name, engine.dialect.driver
+    if name != "sqlite" and not (name == "postgresql" and driver in DRIVERS):
+        raise unsupported(f"{name}+{driver}")
+
+
+class DialectFence:
+    """The fence for all connections of one dialect. Its methods surround those of the dialect."""
+
+    def __init__(self, dialect: Any) -> None:
+        self.dialect = dialect
+        self.insists = False
+        self.checked = set[Place]()  # the places for which the engine's rights have been checked
+
+    def wrappers(self) -> dict[str, Callable[..., None]]:
+        """Return the wrapper for each method of the dialect."""
+        return {
+            "do_begin": self._begin,
+            "do_execute": self._execute,
+            "do_executemany": self._execute,
+            "do_execute_no_params": self._execute,
+            "do_commit": self._commit,
+            "do_begin_twophase": self._two_phases,
+            "do_prepare_twophase": self._two_phases,
+        }
+
+    def _guard(self, pooled: Any) -> "EngineGuard | None":
+        """Return the guard for a connection, or None if the calling code needs none."""
+        if (info := _info_of(pooled)) is None:
+            return None
+        if not origins.with_terms(has_terms if self.insists else marks_of):
+            info.pop(KEY, None)  # the fence no longer knows what happens to the transaction
+            return None
+        if self.dialect.name != "sqlite" and self.dialect.driver not in DRIVERS:
+            raise unsupported(f"{self.dialect.name}+{self.dialect.driver}")
+        return EngineGuard(self, pooled, info.setdefault(KEY, Transaction()))
+
+    def _begin(self, begin: Callable[..., None], pooled: Any) -> None:
+        pooled.info.pop(KEY, None)
+        begin(pooled)
+
+    def _execute(
+        self, execute: Callable[..., None], cursor: Any, sql: str, *rest: Any, **named: Any
+    ) -> None:
+        pooled = (named.get("context") or rest[-1]).root_connection.connection
+        if len(self.checked) < len(PLACES):
+            self._check_rights(pooled)
+        if guard := self._guard(pooled):
+            guard.execute(sql, partial(execute, cursor, sql, *rest, **named))
+        else:
+            execute(cursor, sql, *rest, **named)
+
+    def _check_rights(self, pooled: Any) -> None:
+        if self.dialect.name == "sqlite" or self.dialect.driver not in DRIVERS:
+            self.checked.update(PLACES)
+        elif _info_of(pooled) is not None:
+            EngineGuard(self, pooled, Transaction()).check_rights(self.checked)
+
+    def _commit(self, commit: Callable[..., None], pooled: Any) -> None:
+        if guard := self._guard(pooled):
+            guard.commit(partial(commit, pooled))
+        else:
+            commit(pooled)
+
+    def _two_phases(self, step: Callable[..., None], connection: Connection, xid: Any) -> None:
+        if guard := self._guard(connection.connection):
+            guard.refuse_two_phases()
+        step(connection, xid)
+
+    def explain_error(self, context: ExceptionContext) -> LeaseLost | None:
+        """Return ``LeaseLost`` for a lost connection if the term is over, or else None."""
+        connection = context.connection
+        error = context.sqlalchemy_exception or context.original_exception
+        if connection is None or connection.closed or connection.invalidated:
+            return None
+        if not (context.is_disconnect and isinstance(error, Exception)):
+            return None
+        guard = self._guard(connection.connection)
+        return None if guard is None else guard.explain_disconnect(error)
+
+
+def _info_of(pooled: Any) -> dict[str, Any] | None:
+    """Return a connection's ``info``, or None while a new engine initializes itself."""
+    try:
+        info: dict[str, Any] = pooled.info
+    except NotImplementedError:
+        return None
+    return info
 
 
 class EngineGuard(Guard):
     """The fence for a connection from an engine's pool."""
 
-    def __init__(self, dialect: Any, pooled: Any) -> None:
-        if KEY not in pooled.info:
-            pooled.info[KEY] = Transaction()
-        super().__init__(pooled.info[KEY], dialect.name == "sqlite")
-        self.dialect = dialect
+    def __init__(self, fence: DialectFence, pooled: Any, transaction: Transaction) -> None:
+        super().__init__(pooled.driver_connection, transaction, fence.dialect.name, fence.insists)
+        self.dialect = fence.dialect
         self.connection = pooled.dbapi_connection  # an async driver comes in a blocking adapter
-        self.driver = pooled.driver_connection
 
     def is_idle(self) -> bool:
         if self.dialect.driver == "asyncpg":
             return not (self.driver.is_closed() or self.driver.is_in_transaction())
-        return bool(self.driver.info.transaction_status == IDLE)
+        if self.dialect.driver == "pg8000":
+            return bool(self.driver._transaction_status in (None, b"I"))
+        return super().is_idle()
 
     def has_autocommit(self) -> bool:
         return bool(self.connection.autocommit)
 
-    def send(self, statement: str) -> None:
-        if not self.dialect.is_async:
-            send_unprepared(self.driver, statement)
-        elif self.dialect.driver == "psycopg":
-            await_only(self.driver.execute(statement, prepare=False))
-        else:  # asyncpg begins the transaction only if SQLAlchemy's cursor sends the statement
+    def send(self, statement: str) -> Sequence[Any]:
+        if self.dialect.driver != "psycopg":
+            # asyncpg begins the transaction only if SQLAlchemy's cursor sends the statement.
             with closing(self.connection.cursor()) as cursor:
                 cursor.execute(statement)
+                return cursor.fetchone() if cursor.description else ()
+        if not self.dialect.is_async:
+            return super().send(statement)
+        cursor = await_only(self.driver.execute(statement, prepare=False))
+        return await_only(cursor.fetchone()) if cursor.description else ()
 
     def roll_back(self) -> None:
         self.connection.rollback()
 
+    undo = roll_back
+
     def wait_for(self, function: Callable[..., T], *args: Any) -> T:
         call = partial(super().wait_for, function, *args)
         return await_only(asyncio.to_thread(call)) if self.dialect.is_async else call()
-
-
-def _guard_of(dialect: Any, connection: Connection) -> EngineGuard | None:
-    """Return the guard for a connection, or None while a new engine initializes itself.
-
-    The engine's own queries, such as for the server's version, need no fence.
-    """
-    try:
-        return EngineGuard(dialect, connection.connection)
-    except NotImplementedError:  # the connection has no ``info`` yet
-        return None
-
-
-def _begin(_dialect: Any, begin: Callable[..., None], pooled: Any) -> None:
-    pooled.info.pop(KEY, None)
-    begin(pooled)
-
-
-def _execute(
-    dialect: Any, execute: Callable[..., None], cursor: Any, sql: str, *rest: Any, **named: Any
-) -> None:
-    context = named.get("context") or rest[-1]
-    run = partial(execute, cursor, sql, *rest, **named)
-    if guard := _guard_of(dialect, context.root_connection):
-        guard.execute(sql, run)
-    else:
-        run()
-
-
-def _commit(dialect: Any, commit: Callable[..., None], pooled: Any) -> None:
-    EngineGuard(dialect, pooled).commit(partial(commit, pooled))
-
-
-def _two_phases(dialect: Any, step: Callable[..., None], connection: Connection, xid: Any) -> None:
-    EngineGuard(dialect, connection.connection).refuse_two_phases()
-    step(connection, xid)
-
-
-WRAPPERS: dict[str, Callable[..., None]] = {
-    "do_begin": _begin,
-    "do_execute": _execute,
-    "do_executemany": _execute,
-    "do_execute_no_params": _execute,
-    "do_commit": _commit,
-    "do_begin_twophase": _two_phases,
-    "do_prepare_twophase": _two_phases,
-}
-
-
-def _explain_error(context: ExceptionContext) -> LeaseLost | None:
-    """Return ``LeaseLost`` for a lost connection if the leader's term is over, or else None."""
-    connection = context.connection
-    error = context.sqlalchemy_exception or context.original_exception
-    if connection is None or connection.closed or connection.invalidated:
-        return None
-    if not (context.is_disconnect and isinstance(error, Exception)):
-        return None
-    guard = _guard_of(context.dialect, connection)
-    return None if guard is None else guard.explain_disconnect(error)

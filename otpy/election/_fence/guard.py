@@ -2,43 +2,51 @@
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
 
 from otpy._stores.postgres import sqlstate
-from otpy.election._fence import leases
-from otpy.election._fence.followers import warn_of_write
-from otpy.election._fence.mark import Mark
-from otpy.election._fence.side_effects import (
-    NOT_IN_TRANSACTION,
-    explain_late_mode,
-    explain_refused_commit,
-)
-from otpy.election._fence.statements import has_query
+from otpy.election._fence import leases, side_effects
+from otpy.election._fence.leases import Marks
+from otpy.election._fence.mark import Mark, ReadOnly
+from otpy.election._fence.places import PLACES, Place, Reach, find_reach, missing_rights
+from otpy.election._fence.statements import first_word, has_query, is_control, is_write, text_of
+from otpy.election._reports import LOG
 from otpy.runtime._ending import origins
+from otpy.runtime._mistakes import warning_named
 from otpy.terms.errors import BadArgument, LeaseLost, OtpyError
 
 T = TypeVar("T")
 
 IDLE = 0  # libpq's transaction status when no transaction is open
-# Single statements that neither write nor lock. A former leader must be able to roll back, and
-# PostgreSQL refuses SET TRANSACTION after the mark.
-NEEDS_NO_MARK = re.compile(r"\s*(BEGIN|START|SET|SHOW|ROLLBACK|RELEASE)\b[^;]*[;\s]*\Z", re.I)
-BEGINS = re.compile(r"\s*(BEGIN|START)\b", re.I)
+NOT_WRITABLE = "25006"  # the SQLSTATE of a write in a read-only transaction
 ENDS = re.compile(r"\s*(COMMIT|END|ROLLBACK|ABORT)\b(?P<savepoint>(\s+\w+)?\s+TO\b)?", re.I)
 PREPARES = re.compile(r"\s*PREPARE\s+TRANSACTION\b", re.I)
 USE_THE_TOKEN = (
-    "Instead, send election.lease().token with your writes, and let the database refuse a token "
+    "Send election.lease().token with your writes, and let the database refuse a token "
     "that is lower than the highest that it has seen"
 )
+MISSING_RIGHTS = (
+    "the role of an engine or alias lacks a right that the fence needs for %s in the database %r. "
+    "Without SELECT, each transaction of a leader or job is slower. Without pg_signal_backend, a "
+    "successor must wait for a frozen transaction. An administrator must run: %s"
+)
+
+# The connection of the caller's open ``slot.transaction()``.
+SLOT_CONNECTION: ContextVar[object] = ContextVar("otpy_slot_connection", default=None)
+# Where each connection of a driver leads. A replica may be promoted, so that answer is stored for
+# one mark only.
+_REACHES = WeakKeyDictionary[Any, dict[Place, tuple[Reach, Mark | ReadOnly]]]()
 
 
 class Transaction:
     """What the fence remembers about the present transaction of one connection."""
 
     def __init__(self) -> None:
-        self.marks: list[Mark] = []
+        self.marks: Marks = []
         # A rollback to a savepoint releases the locks that were taken after it, marks included.
         self.may_have_older_savepoint = True
         self.may_have_query = True  # False while the user is known to have sent no query
@@ -53,69 +61,90 @@ class Transaction:
 
 
 class Guard(ABC):
-    """The fence for one use of a connection. A subclass says how to talk to its library."""
+    """The fence for one use of a connection. A subclass says how to talk to its library.
 
-    def __init__(self, transaction: Transaction, is_sqlite: bool) -> None:
+    ``insists`` is True if the program has called ``election.fence`` for the connection.
+    """
+
+    def __init__(self, driver: Any, transaction: Transaction, vendor: str, insists: bool) -> None:
+        self.driver = driver
         self.transaction = transaction
-        self.is_sqlite = is_sqlite
+        self.is_sqlite = vendor == "sqlite"
+        self.insists = insists
 
-    @abstractmethod
     def is_idle(self) -> bool:
         """Return whether PostgreSQL has no transaction open on the connection."""
+        return bool(self.driver.info.transaction_status == IDLE)
 
-    @abstractmethod
     def has_autocommit(self) -> bool:
         """Return whether the driver sends statements without beginning a transaction."""
+        return bool(self.driver.autocommit)
 
-    @abstractmethod
-    def send(self, statement: str) -> None:
-        """Send one of the fence's own statements, bypassing the library's hooks."""
+    def send(self, statement: str) -> Sequence[Any]:
+        """Send one of the fence's own statements past the library's hooks, and return its row."""
+        # psycopg would prepare a statement that it sees often, and not every pooler supports that.
+        options = {"prepare": False} if hasattr(self.driver, "prepare_threshold") else {}
+        with self.driver.cursor() as cursor:
+            cursor.execute(statement, **options)
+            return values_of(cursor.fetchone()) if cursor.description else ()
+
+    def undo(self) -> None:
+        """End a transaction that has only the fence's own queries, unnoticed by the library."""
+        self.driver.rollback()
 
     @abstractmethod
     def roll_back(self) -> None:
-        """Roll the transaction back through the driver."""
+        """Roll back a transaction that the fence has refused."""
 
     def wait_for(self, function: Callable[..., T], *args: Any) -> T:
         """Call a function of ``leases.py`` that may block."""
         return origins.with_terms(function, *args)
 
+    # Statements and commits.
+
     def execute(self, statement: object, run: Callable[[], T]) -> T:
         """Call ``run``, which sends the user's statement. In a term, mark its transaction first."""
-        text = str(statement)
-        transaction = self.transaction
+        text, transaction = text_of(statement), self.transaction
         if not self.is_sqlite and self.is_idle():
             transaction.begin()
+            # A query inside the transaction would come before the user's SET TRANSACTION or LOCK.
+            self._here(origins.with_terms(leases.marks_of))
         try:
-            if NEEDS_NO_MARK.match(text):
-                return run()
-            warn_of_write(statement)
-            marks = self.check_leases()
-            if not marks:
-                transaction.may_have_query = True
-                transaction.may_have_older_savepoint = True
-                return run()
-            if PREPARES.match(text):
-                self.refuse_two_phases()
-            if not (self.is_idle() and self.has_autocommit()):
-                self.mark(marks)
-            # The connection is still idle if it has autocommit. It may also be idle after the user
-            # has sent COMMIT as SQL, because some drivers then begin no new transaction.
-            return self._in_own_transaction(marks, statement, run) if self.is_idle() else run()
+            return run() if is_control(text) else self._execute(text, run)
         except Exception as error:
             if transaction.marks and not transaction.may_have_query:
-                explain_late_mode(error, statement)
+                side_effects.explain_late_mode(error, text)
+            if sqlstate(error) == NOT_WRITABLE and (refusal := self._explain_write()):
+                raise refusal from error
             raise
         finally:
             if not transaction.may_have_query:
-                transaction.may_have_query = has_query(statement)
+                transaction.may_have_query = has_query(text)
             end = ENDS.match(text)
             if end and (not end["savepoint"] or transaction.may_have_older_savepoint):
                 transaction.marks = []
 
+    def _execute(self, text: str, run: Callable[[], T]) -> T:
+        marks = self.needed_marks(text)
+        if not marks:
+            self.transaction.may_have_query = True
+            self.transaction.may_have_older_savepoint = True
+            return run()
+        if PREPARES.match(text):
+            self.refuse_two_phases()
+        self._check_slot_transaction(text)
+        if not (self.is_idle() and self.has_autocommit()):
+            if self._must_lock_first(text):
+                return run()
+            self.mark(marks)
+        # The connection is still idle if it has autocommit. It may also be idle after the user has
+        # sent COMMIT as SQL, because some drivers then begin no new transaction.
+        return self._in_own_transaction(marks, text, run) if self.is_idle() else run()
+
     def commit(self, run: Callable[[], None]) -> None:
         """Call ``run``, which commits. A transaction that the fence refuses is rolled back."""
         try:
-            marks = self.check_leases()
+            marks = self.needed_marks()
             if marks and not self.is_idle():
                 # The transaction may still be unmarked, if all its statements ran before the term
                 # began, or were sent through COPY, which the fence does not see.
@@ -126,46 +155,27 @@ class Guard(ABC):
         self.transaction.is_committing = True
         run()
 
-    def check_leases(self) -> list[Mark]:
-        """Return the marks that the calling code needs. Raises ``LeaseLost``."""
-        return origins.with_terms(leases.check, self.is_sqlite)
+    def _must_lock_first(self, text: str) -> bool:
+        """Return whether a mark would take the snapshot that the user wants after a LOCK TABLE."""
+        if self.transaction.may_have_query or first_word(text) != "LOCK" or has_query(text):
+            return False
+        return self.send("SHOW transaction_isolation")[0] != "read committed"
 
-    def mark(self, marks: list[Mark]) -> None:
-        """Give the transaction the marks that it lacks. Raises ``LeaseLost``, ``StoreRefused``."""
-        for mark in marks:
-            if mark in self.transaction.marks:
-                continue
-            try:
-                self.send(mark.statement)
-            except Exception as error:
-                refusal: OtpyError | None
-                if refusal := self.wait_for(leases.explain_refusal, mark, sqlstate(error)):
-                    raise refusal from error
-                raise
-            self.check_leases()
-            self.transaction.marks.append(mark)
-
-    def refuse_two_phases(self) -> None:
-        """Refuse a two-phase transaction with ``BadArgument`` if the calling code is fenced."""
-        if self.check_leases():
+    def _check_slot_transaction(self, text: str) -> None:
+        block = SLOT_CONNECTION.get()
+        if block is not None and not self.is_connection(block) and is_write(text):
             raise BadArgument(
-                "election.fence cannot cover a two-phase transaction, which outlives its "
-                f"connection. {USE_THE_TOKEN}"
+                "this write is inside slot.transaction(), but on another connection, so it would "
+                "commit by itself and be repeated by another attempt. Write through the "
+                "connection that the block gives you, or move the write out of the block"
             )
 
-    def explain_disconnect(self, error: BaseException) -> LeaseLost | None:
-        """Return ``LeaseLost`` for a broken connection, or None to let ``error`` propagate."""
-        lost = self.wait_for(leases.explain_disconnect, self.transaction.is_committing)
-        if lost is None and self.transaction.marks:
-            error.add_note(
-                f"This transaction belonged to a term in {self.transaction.marks[0].name!r}. If "
-                "that term is over, the next leader has ended the connection."
-            )
-        return lost
+    def is_connection(self, connection: object) -> bool:
+        """Return whether an object stands for this connection."""
+        return connection is self.driver
 
-    def _in_own_transaction(self, marks: list[Mark], statement: object, run: Callable[[], T]) -> T:
+    def _in_own_transaction(self, marks: Marks, text: str, run: Callable[[], T]) -> T:
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
-        text = str(statement)
         self.transaction.begin()
         try:
             self.send("BEGIN")
@@ -175,32 +185,138 @@ class Guard(ABC):
             # The rollback fails if the connection is broken, which ``error`` already reports.
             with suppress(Exception):
                 self.send("ROLLBACK")
-            explain_refused_commit(error, statement)
-            if sqlstate(error) != NOT_IN_TRANSACTION or ";" in text.rstrip("; \n"):
+            commits = side_effects.is_committing_call(error, text)
+            if commits and self.insists:
+                error.add_note(side_effects.COMMIT_IS_REFUSED)
                 raise
+            if not (commits or side_effects.is_maintenance(error, text)):
+                raise
+            if any(isinstance(mark, ReadOnly) for mark in marks):
+                raise self._explain_write() or error from error
         else:
-            if not (BEGINS.match(text) or self.is_idle()):
+            if not (first_word(text) in ("BEGIN", "START") or self.is_idle()):
                 self.transaction.is_committing = True
                 self.send("COMMIT")
                 self.transaction.begin()
             return result
-        origins.with_terms(leases.warn_of_maintenance)
+        LOG.info(
+            "%s cannot run in a transaction, so a successor in %r would not end it",
+            first_word(text),
+            marks[0].name,
+        )
         return run()
 
+    # Marks.
 
-def send_unprepared(connection: Any, statement: str) -> None:
-    """Send a statement on a blocking connection of psycopg or psycopg2.
+    def needed_marks(self, text: str = "") -> Marks:
+        """Return the marks that the calling code needs. Raises ``LeaseLost``, ``StoreRefused``."""
+        wanted = [] if self.is_sqlite else origins.with_terms(leases.marks_of)
+        if self.insists:
+            reaches = None if self.is_sqlite else [(one, self._reach(one)) for one in wanted]
+            origins.with_terms(leases.insist, reaches, text)
+        if marks := self._here(wanted):
+            origins.with_terms(leases.check, marks, text)
+        return marks
 
-    psycopg would prepare a statement that it sees often, and not every pooler supports that.
-    """
-    options = {"prepare": False} if hasattr(connection, "prepare_threshold") else {}
-    with connection.cursor() as cursor:
-        cursor.execute(statement, **options)
+    def mark(self, marks: Marks) -> None:
+        """Give the transaction the marks that it lacks. Raises ``LeaseLost``, ``StoreRefused``."""
+        for mark in marks:
+            if mark in self.transaction.marks:
+                continue
+            if isinstance(mark, ReadOnly):
+                self.send(mark.statement)
+            else:
+                self._lock_and_check(mark)
+            self.transaction.marks.append(mark)
+
+    def _lock_and_check(self, mark: Mark) -> None:
+        is_blind = self._reach(mark) == "blind" and not self.insists
+        try:
+            self.send(mark.blind_statement if is_blind else mark.statement)
+        except Exception as error:
+            refusal: OtpyError | None
+            if refusal := self.wait_for(leases.explain_refusal, mark, sqlstate(error)):
+                raise refusal from error
+            raise
+        if is_blind:
+            self.wait_for(leases.confirm, mark)
+        origins.with_terms(leases.check, [mark], "")
+
+    # The connection's database.
+
+    def _here(self, marks: Marks) -> Marks:
+        """Return those of the marks whose database this connection leads to."""
+        return [mark for mark in marks if self._reach(mark) in ("here", "blind")]
+
+    def _reach(self, mark: Mark | ReadOnly) -> Reach:
+        known = _REACHES.setdefault(self.driver, {})
+        reach, asked_for = known.get(mark.place, (None, None))
+        if reach is None or (reach == "replica" and asked_for != mark):
+            reach = self._inquire(find_reach, mark.place)
+            known[mark.place] = reach, mark
+        return reach
+
+    def _inquire(self, find: Callable[[Any, Place], T], place: Place) -> T:
+        was_idle = self.is_idle()
+        try:
+            return find(self.send, place)
+        finally:
+            if was_idle and not self.is_idle():
+                with suppress(Exception):  # the user's statement reports a broken connection
+                    self.undo()
+
+    def check_rights(self, checked: set[Place]) -> None:
+        """Log the rights that this connection lacks, unless a transaction is open."""
+        if not self.is_idle():
+            return
+        for place in PLACES.copy() - checked:
+            checked.add(place)
+            with suppress(Exception):  # code outside a term must not fail because of the fence
+                if grants := self._inquire(missing_rights, place):
+                    extra = warning_named("missing_fence_right")
+                    LOG.warning(MISSING_RIGHTS, place.table, place.database, grants, extra=extra)
+
+    # Errors.
+
+    def refuse_two_phases(self) -> None:
+        """Refuse a two-phase transaction with ``BadArgument`` if the calling code is fenced."""
+        if self.needed_marks():
+            raise BadArgument(
+                "the fence cannot cover a two-phase transaction, which outlives its connection. "
+                f"Hold the election in another database. {USE_THE_TOKEN}"
+            )
+
+    def _explain_write(self) -> LeaseLost | None:
+        former = (mark for mark in self.transaction.marks if isinstance(mark, ReadOnly))
+        return next((origins.with_terms(leases.explain_write, mark) for mark in former), None)
+
+    def explain_disconnect(self, error: BaseException) -> LeaseLost | None:
+        """Return ``LeaseLost`` for a broken connection, or None to let ``error`` propagate."""
+        known = _REACHES.get(self.driver, {})
+        marks = [
+            mark
+            for mark in origins.with_terms(leases.marks_of)
+            if known.get(mark.place, ("",))[0] in ("here", "blind")
+        ]
+        if not marks:
+            return None
+        lost = self.wait_for(leases.explain_disconnect, marks, self.transaction.is_committing)
+        if lost is None and self.transaction.marks:
+            error.add_note(
+                f"This transaction belonged to a term in {self.transaction.marks[0].name!r}. If "
+                "that term is over, the next leader has ended the connection."
+            )
+        return lost
+
+
+def values_of(row: Any) -> Sequence[Any]:
+    """Return the values of a row, even if the connection returns its rows as dicts."""
+    return list(row.values()) if isinstance(row, dict) else row  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
 
 
 def unsupported(what: str) -> BadArgument:
     """Return the error for a database or driver that cannot be fenced."""
     return BadArgument(
-        "election.fence works with PostgreSQL, through psycopg, psycopg2 or asyncpg, and with "
+        "the fence works with PostgreSQL, through psycopg, psycopg2, asyncpg or pg8000, and with "
         f"SQLite, but not with {what}. {USE_THE_TOKEN}"
     )

@@ -4,17 +4,20 @@ The public functions are called through ``origins.with_terms``, so they also ser
 """
 
 import time
+from abc import ABC, abstractmethod
 from itertools import takewhile
 
-from otpy._stores.postgres import NO_RIGHT, NO_SCHEMA, NO_TABLE, quoted
+from otpy._stores.postgres import NO_RIGHT, NO_SCHEMA, NO_TABLE
 from otpy.behaviours._singleton.name_term import NameTerm
 from otpy.election._elector import ElectedTerm
-from otpy.election._fence.mark import NOT_THE_HOLDER, ON_REPLICA, Mark
+from otpy.election._fence.followers import FormerTerm
+from otpy.election._fence.mark import NOT_THE_HOLDER, Mark, ReadOnly
+from otpy.election._fence.places import Reach
+from otpy.election._fence.statements import is_write
 from otpy.election._fence.sweep import RIGHT_TO_LIST
 from otpy.election._messages import CheckHolder
-from otpy.election._reports import LOG
+from otpy.election._stand_ins import stand_in
 from otpy.runtime._ending.term import Term
-from otpy.runtime._mistakes import warn_once
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import LeaseLost, OtpyError, StoreRefused
 from otpy.terms.names import Global
@@ -22,95 +25,158 @@ from otpy.terms.texts import shown
 
 RENEWAL_TIMEOUT = 2.0  # seconds to wait, after an error, for a renewal that proves the term valid
 PAUSES = Doubling(0.002, 0.1)  # seconds between two polls for that renewal
+REFUSED = "so the fence refuses its transactions"
+
+Marks = list[Mark | ReadOnly]
 
 
-def check(terms: list[Term], is_sqlite: bool) -> list[Mark]:
-    """Return the marks that a transaction needs. Raises ``LeaseLost`` and ``StoreRefused``."""
-    marks: list[Mark] = []
-    elected = _elected(terms)
-    for term in elected:
-        if not term.is_exclusive():
-            raise _lost(term, "so the fence refuses its transactions")
-        if isinstance(term.fence, Mark) and not is_sqlite:
-            if not term.fence.is_swept:
-                raise StoreRefused(
-                    f"the election {shown(term.name)} cannot be fenced, because its role may not "
-                    "look for the transactions of former leaders. An administrator must "
-                    f"{RIGHT_TO_LIST}"
-                )
-            marks.append(term.fence)
-        elif not (term.fence == "stand_in" or (is_sqlite and term.fence == "sqlite")):
-            _warn_of_election(term)
-    if not any(term.is_elected for term in terms):
-        for named in terms:
-            if isinstance(named, NameTerm) and isinstance(named.given, Global):
-                _warn_of_election(named)
-    return marks
+class Claim(Term, ABC):
+    """A term that a row entitles to commit, although no election has granted it."""
+
+    __slots__ = ("fence",)
+
+    @abstractmethod
+    def is_confirmed(self) -> bool:
+        """Ask the database whether the row still entitles it. Raises ``StoreError``."""
+
+    @abstractmethod
+    def lost(self, consequence: str) -> LeaseLost:
+        """Return the error for code that goes on after the claim's end."""
+
+
+def has_terms(terms: list[Term]) -> bool:
+    """Return whether the calling code works for any term."""
+    return bool(terms)
+
+
+def marks_of(terms: list[Term]) -> Marks:
+    """Return the marks that the calling code needs on connections to their databases."""
+    return [term.fence for term in _fenced(terms) if isinstance(term.fence, Mark | ReadOnly)]
+
+
+def check(terms: list[Term], marks: Marks, text: str) -> None:
+    """Raise ``LeaseLost`` or ``StoreRefused`` unless the terms of these marks allow a statement."""
+    for term in _fenced(terms):
+        if term.fence in marks:
+            _check(term, text)
+
+
+def insist(terms: list[Term], reaches: list[tuple[Mark, Reach]] | None, text: str) -> None:
+    """Refuse a leader that a connection cannot fence. ``reaches`` is None for SQLite."""
+    fenced = _fenced(terms)
+    for term in fenced:
+        if term.fence == "stand_in" or (term.fence == "sqlite" and reaches is None):
+            _check(term, text)
+        elif isinstance(term, ElectedTerm):
+            reach = next((one for mark, one in reaches or () if mark == term.fence), "elsewhere")
+            if reach not in ("here", "blind"):
+                raise _unfenced(term, is_replica=reach == "replica")
+    if reaches is not None and not any(term.is_elected for term in terms):
+        for term in terms:
+            # A framework's tests have no cluster whose database could grant a lease.
+            if _is_ticking(term) and stand_in(shown(term.name), 1.0) is None:
+                raise _unfenced(term, is_replica=False)
+
+
+def confirm(terms: list[Term], mark: Mark) -> None:
+    """Raise ``LeaseLost`` unless one of otpy's own connections finds that a mark's term lasts."""
+    for term in _fenced(terms):
+        # After a resignation no renewal follows, so only the node's clock can tell.
+        has_resigned = isinstance(term, ElectedTerm) and term.record.why == "resigned"
+        if term.fence == mark and not (has_resigned or _is_confirmed(term)):
+            raise _lost(term, REFUSED)
 
 
 def explain_refusal(terms: list[Term], mark: Mark, sqlstate: str | None) -> OtpyError | None:
     """Return the error to raise when a mark's statement fails, or None to keep the driver's."""
-    leader = f"the leader of {shown(mark.name)} cannot be fenced"
-    if sqlstate == ON_REPLICA:
-        return StoreRefused(
-            f"{leader} on a replica. Fence only the primary, and read from the replica through an "
-            "engine or alias without a fence"
-        )
+    work = f"the work for {shown(mark.name)} cannot be fenced"
     if sqlstate == NO_RIGHT:
-        schema = quoted(mark.schema)
         return StoreRefused(
-            f"{leader}, because the role of this connection lacks a right. The owner must run: "
-            f"GRANT USAGE ON SCHEMA {schema} TO ...; GRANT SELECT ON {schema}.otpy_elections TO "
-            "...; The role also needs two rights that it has unless they were revoked: USAGE on "
-            "the language plpgsql, and EXECUTE on pg_advisory_xact_lock_shared(bigint)"
+            f"{work}, because the role of this connection lacks a right. The owner must run: "
+            f"{mark.place.right_to_read('...')} The role also needs two rights that it has unless "
+            "they were revoked: USAGE on the language plpgsql, and EXECUTE on "
+            "pg_advisory_xact_lock_shared(bigint)"
         )
     if sqlstate not in (NOT_THE_HOLDER, NO_TABLE, NO_SCHEMA):
         return None
-    for term in _elected(terms):
-        if term.fence == mark and not _is_renewed(term):
-            return _lost(term, "so the fence refuses its transactions")
+    for term in _fenced(terms):
+        if term.fence == mark and not _is_confirmed(term):
+            return _lost(term, REFUSED)
     return StoreRefused(
-        f"{leader}, because this transaction does not see the election's row. The connection "
-        f"probably leads to another database than the election's, which is {mark.database!r}. "
-        "Hold the election in the database that you write to, or remove the fence and check "
-        "lease.token in your writes. If it is the same database, row security hides "
-        "otpy_elections from this role, or the transaction has an old snapshot: with REPEATABLE "
-        "READ or SERIALIZABLE, begin each transaction during the term, and fence it once"
+        f"{work}, because this transaction does not see its row in {mark.table}. The transaction "
+        "probably has an old snapshot: with REPEATABLE READ or SERIALIZABLE, begin each "
+        "transaction during the term. Or the connection leads to a restored copy of the database"
     )
 
 
-def explain_disconnect(terms: list[Term], was_commit: bool) -> LeaseLost | None:
+def explain_write(terms: list[Term], mark: ReadOnly) -> LeaseLost | None:
+    """Return the error for a write that the database has refused in a former leader."""
+    former = (term for term in terms if isinstance(term, FormerTerm) and term.fence == mark)
+    return next((term.refusal() for term in former), None)
+
+
+def explain_disconnect(terms: list[Term], marks: Marks, was_commit: bool) -> LeaseLost | None:
     """Return the error for a broken connection, or None unless a term is known to be over."""
-    for term in _elected(terms):
-        if isinstance(term.fence, Mark) and not (_is_renewed(term) or term.is_exclusive()):
+    for term in _fenced(terms):
+        if isinstance(term.fence, Mark) and term.fence in marks and _is_known_over(term):
             if was_commit:
-                outcome = "Its transaction was rolled back, or committed before the next term"
+                outcome = "Its transaction was rolled back, or committed before a successor began"
             else:
                 outcome = "Its transaction was not committed"
             return _lost(term, f"and its connection has been ended. {outcome}")
     return None
 
 
-def warn_of_maintenance(terms: list[Term]) -> None:
-    """Warn that a statement such as ``VACUUM`` runs without a mark."""
-    for term in _elected(terms):
-        text = (
-            f"the leader of {shown(term.name)} sends a statement that cannot run in a transaction, "
-            "such as VACUUM. The fence checks the lease before it, but a successor does not end it"
-        )
-        warn_once(term.holder.node, "unfenced_statement", text, LOG)
-
-
-def _elected(terms: list[Term]) -> list[ElectedTerm]:
-    """Return the leadership terms among ``terms``, up to the first term of ``election.once``.
+def _fenced(terms: list[Term]) -> list[Term]:
+    """Return the terms that may need a fence, up to the first term of ``election.once``.
 
     The function of ``election.once`` is not fenced, even if it runs within a leader's term.
     """
-    elected = (term for term in terms if isinstance(term, ElectedTerm))
-    return list(takewhile(lambda term: term.is_leadership, elected))
+    return [
+        term
+        for term in takewhile(lambda term: term.is_leadership or not term.is_elected, terms)
+        if not isinstance(term, FormerTerm) or term.applies
+    ]
 
 
-def _lost(term: ElectedTerm, consequence: str) -> LeaseLost:
+def _check(term: Term, text: str) -> None:
+    if isinstance(term, FormerTerm):
+        if is_write(text):
+            raise term.refusal()
+    elif not (term.is_exclusive() if isinstance(term, ElectedTerm) else term.is_valid()):
+        raise _lost(term, REFUSED)
+    elif isinstance(term.fence, Mark) and not term.fence.is_swept:
+        raise StoreRefused(
+            f"the election {shown(term.name)} cannot be fenced, because its role may not look for "
+            f"the transactions of former leaders. An administrator must {RIGHT_TO_LIST}"
+        )
+
+
+def _is_ticking(term: Term) -> bool:
+    """Return whether a term is that of a ``Global`` server which is in a tick."""
+    ticker = getattr(term.holder.server, "ticker", None)
+    is_global = isinstance(term, NameTerm) and isinstance(term.given, Global)
+    return is_global and ticker is not None and ticker.is_running
+
+
+def _unfenced(term: Term, is_replica: bool) -> StoreRefused:
+    leader = f"the leader of {shown(term.name)} cannot be fenced"
+    if is_replica:
+        return StoreRefused(
+            f"{leader} on a replica. Fence only the primary, and read from the replica through an "
+            "engine or alias for which you do not call election.fence"
+        )
+    where = f", which is {term.fence.database!r}" if isinstance(term.fence, Mark) else ""
+    return StoreRefused(
+        f"{leader}, because election.fence was called for another database than the one that "
+        f"elects it{where}. Elect it with election.in_database({shown(term.name)}, URL), or in "
+        "Django with DatabaseElection. Or remove the call, and check lease.token in your writes"
+    )
+
+
+def _lost(term: Term, consequence: str) -> LeaseLost:
+    if isinstance(term, Claim):
+        return term.lost(consequence)
     return LeaseLost(
         f"this leader's term in {shown(term.name)} is over, {consequence}. This is expected "
         "after a freeze or an outage, and needs no action unless it keeps happening. In that case, "
@@ -118,6 +184,21 @@ def _lost(term: ElectedTerm, consequence: str) -> LeaseLost:
         "raise the election's ttl=. If the job takes all connections of a pooler, give the "
         "election the database's own URL as its url, because renewals do not use direct="
     )
+
+
+def _is_known_over(term: Term) -> bool:
+    if isinstance(term, ElectedTerm):
+        return not (_is_renewed(term) or term.is_exclusive())
+    try:
+        return not _is_confirmed(term)
+    except OtpyError:  # the database is down, which also explains the broken connection
+        return False
+
+
+def _is_confirmed(term: Term) -> bool:
+    if isinstance(term, Claim):
+        return term.is_confirmed()
+    return isinstance(term, ElectedTerm) and _is_renewed(term)
 
 
 def _is_renewed(term: ElectedTerm) -> bool:
@@ -135,13 +216,3 @@ def _is_renewed(term: ElectedTerm) -> bool:
         pause = PAUSES.after(pause)
         time.sleep(pause)
     return False
-
-
-def _warn_of_election(term: Term) -> None:
-    text = (
-        f"the leader of {shown(term.name)} uses a database that has election.fence, but it is not "
-        "elected in that database. So its transactions are not fenced, and may commit beside "
-        f"those of its successor. Elect it with election.in_database({shown(term.name)}, URL), or "
-        "in Django with DatabaseElection"
-    )
-    warn_once(term.holder.node, "unfenced_leader", text, LOG)

@@ -3,18 +3,19 @@
 import hashlib
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Literal
+from typing import ClassVar, Literal
 
 from otpy._stores.postgres import quoted
+from otpy.election._fence.places import Place, may_read_as, sql_text, table_in_catalog
 
-# The custom SQLSTATEs that ``Mark.statement`` raises.
-ON_REPLICA = "OTF01"
-NOT_THE_HOLDER = "OTF02"
+NOT_THE_HOLDER = "OTF02"  # the custom SQLSTATE that ``Mark.statement`` raises
 
 
 @dataclass(frozen=True)
 class Mark:
     """Identifies one term of an election in PostgreSQL, and the table with the election's row."""
+
+    table: ClassVar[str] = "otpy_elections"
 
     name: str
     candidate: str
@@ -22,8 +23,14 @@ class Mark:
     database: str
     schema: str
     table_oid: int
+    server: int | None = None
     # False if the candidate lacked the privileges to look for the transactions of former leaders.
     is_swept: bool = True
+
+    @cached_property
+    def place(self) -> Place:
+        """The table with the row."""
+        return Place(self.server, self.database, self.schema, self.table)
 
     @property
     def lock(self) -> int:
@@ -32,8 +39,13 @@ class Mark:
         The key includes the table's OID, which does not depend on how a candidate names the table.
         The OID also keeps tenants apart, because each tenant has its own table.
         """
-        digest = hashlib.sha256(f"otpy fence\0{self.table_oid}\0{self.name}".encode()).digest()
-        return int.from_bytes(digest[:8]) >> 1
+        return lock_key(f"otpy fence\0{self.table_oid}\0{self.name}")
+
+    @property
+    def condition(self) -> str:
+        """The condition for the row that entitles a transaction to commit."""
+        return f"""name = {sql_text(self.name)} AND candidate = {sql_text(self.candidate)}
+AND token = {self.token:d} AND until > clock_timestamp() AND tableoid = '{self.table_oid:d}'"""
 
     @cached_property
     def statement(self) -> str:
@@ -41,31 +53,56 @@ class Mark:
 
         It is a single statement without parameters or results, so that every driver can send it.
         The server raises the error, so a refused transaction is aborted even if its client freezes
-        or ignores the error. The conditions on the OID and the database rule out a copy of the
-        election's table. ``EXECUTE`` lets the schema's name be sent as hex, like the other strings,
-        so that the connection's encoding does not matter.
+        or ignores the error. ``EXECUTE`` lets the schema's name be sent as hex, like the other
+        strings, so that the connection's encoding does not matter.
+
+        A proxy may have sent this transaction to a replica, where it can do no harm. After ``SET
+        ROLE``, the check may need the rights of the role that has logged in.
         """
-        return f"""DO $otpy_fence$ DECLARE is_held boolean; BEGIN
+        return f"""DO $otpy_fence$ DECLARE is_held boolean; assumed text; BEGIN
 IF pg_is_in_recovery() THEN
-    RAISE 'otpy: a leader has used a replica' USING ERRCODE = '{ON_REPLICA}';
+    RETURN;
+END IF;
+IF current_user <> session_user THEN
+    IF NOT (SELECT {may_read_as("current_user")} AND NOT row_security_active(pg_class.oid)
+    {table_in_catalog(self.place)}) THEN
+        assumed := current_setting('role');
+        SET LOCAL ROLE NONE;
+    END IF;
 END IF;
 PERFORM pg_advisory_xact_lock_shared({self.lock:d});
-EXECUTE 'SELECT TRUE FROM ' || {_text(quoted(self.schema))} || $query$.otpy_elections
-WHERE name = {_text(self.name)} AND candidate = {_text(self.candidate)}
-AND token = {self.token:d} AND until > clock_timestamp()
-AND tableoid = '{self.table_oid:d}' AND current_database() = {_text(self.database)}
+EXECUTE 'SELECT TRUE FROM ' || {sql_text(quoted(self.schema))} || $query$.{self.table}
+WHERE {self.condition}
 $query$ INTO is_held;
 IF is_held IS NULL THEN
-    RAISE 'otpy: this leader does not hold the lease' USING ERRCODE = '{NOT_THE_HOLDER}';
+    RAISE 'otpy: this term is over' USING ERRCODE = '{NOT_THE_HOLDER}';
+END IF;
+IF assumed IS NOT NULL THEN
+    PERFORM set_config('role', assumed, true);
 END IF;
 END $otpy_fence$"""
 
+    @property
+    def blind_statement(self) -> str:
+        """The SQL that only takes the lock. One of otpy's connections must then check the lease."""
+        return f"SELECT pg_advisory_xact_lock_shared({self.lock:d})::text"
 
-def _text(value: str) -> str:
-    """Return an SQL expression for a string, which works whatever the connection's settings."""
-    return f"""(convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8') COLLATE "default")"""
+
+@dataclass(frozen=True)
+class ReadOnly:
+    """What a former leader's transaction gets in place of a mark."""
+
+    statement: ClassVar[str] = "SET TRANSACTION READ ONLY"
+
+    name: str
+    place: Place
 
 
-# Tells ``election.fence`` where an election is held: in PostgreSQL (a ``Mark``), in SQLite, in
-# memory in place of a database ("stand_in"), or anywhere else (None).
+def lock_key(text: str) -> int:
+    """Return the key of an advisory lock for a text."""
+    return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8]) >> 1
+
+
+# Tells the fence where an election is held: in PostgreSQL (a ``Mark``), in SQLite, in memory in
+# place of a database ("stand_in"), or anywhere else (None).
 Fence = Mark | Literal["sqlite", "stand_in"] | None

@@ -1,6 +1,6 @@
-"""What a statement looks like, for warnings and for notes on errors.
+"""What a statement looks like.
 
-These patterns are no parser of SQL, so the fence never uses them to decide what needs a mark.
+These patterns are no parser of SQL, so a statement gets a mark unless it is plainly harmless.
 """
 
 import re
@@ -8,6 +8,8 @@ from contextlib import suppress
 from typing import Any
 
 COMMENT_OR_STRING = re.compile(r"--[^\n]*|/\*.*?\*/|'[^']*'|\$(\w*)\$.*?\$\1\$", re.S)
+FIRST_WORD = re.compile(r"(?:\s|--[^\n]*|/\*.*?\*/)*+(\w*)", re.S)
+CONTROL_WORDS = ("BEGIN", "START", "SET", "SHOW", "ROLLBACK", "RELEASE")
 WRITES = re.compile(r"\s*(WITH\b.*[()]\s*)?(INSERT|UPDATE|DELETE|MERGE)\s", re.I | re.S)
 ONE_CALL = re.compile(r"\s*(CALL|DO)\b[^;]*[;\s]*\Z", re.I)
 NO_QUERY = r"\s*(BEGIN|START|SET|SHOW|LOCK)\b[^;]*"  # PostgreSQL takes no snapshot for these
@@ -17,29 +19,51 @@ SETS_MODE_FIRST = re.compile(
 )
 
 
-def is_write(statement: object) -> bool:
+def text_of(statement: Any) -> str:
+    """Return the SQL of a string, of bytes, or of an object of ``psycopg.sql``."""
+    if isinstance(statement, str):
+        return statement
+    if isinstance(statement, bytes):
+        return statement.decode(errors="replace")
+    with suppress(Exception):  # psycopg2 would need a connection
+        return str(statement.as_string(None))
+    return str(statement)
+
+
+def first_word(text: str) -> str:
+    """Return the first keyword of a statement, in capitals."""
+    found = FIRST_WORD.match(text)
+    return found[1].upper() if found else ""
+
+
+def is_control(text: str) -> bool:
+    """Return whether the statements in a text neither write nor lock.
+
+    A former leader must be able to roll back, and PostgreSQL refuses SET TRANSACTION after a mark.
+    """
+    return all(first_word(one) in CONTROL_WORDS for one in text.rstrip("; \n").split(";"))
+
+
+def is_write(text: str) -> bool:
     """Return whether a statement inserts, updates or deletes rows."""
-    return WRITES.match(_bare(statement)) is not None
+    return WRITES.match(_bare(text)) is not None
 
 
-def is_one_call(statement: object) -> bool:
+def is_one_call(text: str) -> bool:
     """Return whether a statement is a single call of a procedure or a block of code."""
-    return ONE_CALL.match(_bare(statement)) is not None
+    return ONE_CALL.match(_bare(text)) is not None
 
 
-def has_query(statement: object) -> bool:
-    """Return whether ``SET TRANSACTION`` may come too late after this statement."""
-    return HAS_NO_QUERY.match(_bare(statement)) is None
+def has_query(text: str) -> bool:
+    """Return whether a statement may take its transaction's snapshot."""
+    return HAS_NO_QUERY.match(_bare(text)) is None
 
 
-def sets_mode_first(statement: object) -> bool:
+def sets_mode_first(text: str) -> bool:
     """Return whether a statement sets a mode of its transaction before any query of its own."""
-    return SETS_MODE_FIRST.match(_bare(statement)) is not None
+    return SETS_MODE_FIRST.match(_bare(text)) is not None
 
 
-def _bare(statement: Any) -> str:
-    """Return the SQL of a statement without its comments and strings."""
-    text = str(statement)
-    with suppress(Exception):  # only the objects of ``psycopg.sql`` have this method
-        text = statement.as_string(None)
+def _bare(text: str) -> str:
+    """Return a statement without its comments and strings."""
     return COMMENT_OR_STRING.sub(" ", text)

@@ -8,8 +8,10 @@ A term ends its members, but more code than that does a leader's work:
 | their asyncio tasks, ``asyncio.to_thread`` and ``process.blocking`` | the variable ``ORIGIN`` |
 | a process that such code links, or that the holder links too late | ``Process.started_in`` |
 | the OS process of isolated code | its parent, which answers ``with_terms`` |
+| a job of an executor, or a thread, in a program with a fence | a ``Loan`` (``loans.py``) |
 """
 
+import threading
 from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -34,8 +36,32 @@ class Origin(NamedTuple):
     held: "Term | None" = None
 
 
+class Loan(NamedTuple):
+    """The terms for which a thread works, as long as ``lasts()`` is true."""
+
+    terms: list["Term"]
+    lasts: Callable[[], bool]
+
+
+class _Job(threading.local):
+    loan: Loan | None = None
+
+
 ORIGIN: ContextVar[Origin | None] = ContextVar("otpy_origin", default=None)
-register_at_fork(after_in_child=lambda: ORIGIN.set(None))
+# What a former leader works for, while it handles something other than a request. An asyncio task
+# or a helper thread keeps the value of the callback that has started it.
+AFTER_TERM: ContextVar["Term | None"] = ContextVar("otpy_after_term", default=None)
+JOB = _Job()  # the loan of the executor's job that this thread runs
+LOAN = "_otpy_loan"  # the attribute in which a ``Thread`` has the loan of its starter
+
+
+def _forked() -> None:
+    ORIGIN.set(None)
+    JOB.loan = None
+    vars(threading.current_thread()).pop(LOAN, None)
+
+
+register_at_fork(after_in_child=_forked)
 
 
 def outwards(term: "Term | None") -> Iterator["Term"]:
@@ -57,7 +83,21 @@ def with_terms(function: Callable[..., T], *args: Any) -> T:
 def current_terms() -> list["Term"]:
     """Return the terms for which the calling code works, the innermost first."""
     origin = current_origin()
+    if (loan := current_loan(origin)) is not None:
+        return loan.terms
     return [] if origin is None else terms_of(*origin)
+
+
+def current_loan(origin: Origin | None) -> Loan | None:
+    """Return the loan under which the calling code works, given its origin."""
+    if JOB.loan is not None or origin is not None:
+        return JOB.loan
+    thread = threading.current_thread()
+    loan: Loan | None = getattr(thread, LOAN, None)
+    if loan is not None and not loan.lasts():
+        delattr(thread, LOAN)
+        return None
+    return loan
 
 
 def terms_of(proc: Process, held: "Term | None" = None) -> list["Term"]:
@@ -65,14 +105,17 @@ def terms_of(proc: Process, held: "Term | None" = None) -> list["Term"]:
     innermost = held or proc.term
     if held is None and innermost is not None and innermost.is_left_by(proc):
         innermost = innermost.outer
-    return [*outwards(innermost), *proc.started_in]
+    terms = [*outwards(innermost), *proc.started_in]
+    if (former := AFTER_TERM.get()) is not None and former.holder is proc:
+        terms.insert(0, former)
+    return terms
 
 
 def pass_on_terms(linked: Process) -> None:
-    """Let a newly linked process inherit the election terms for which the calling code works."""
-    joined = list(outwards(linked.term))
-    elected = (term for term in current_terms() if term.is_elected)
-    linked.started_in = tuple(term for term in elected if term not in joined)
+    """Let a newly linked process inherit the terms that matter to the fence from its starter."""
+    known = [*outwards(linked.term), *linked.started_in]
+    fenced = (term for term in current_terms() if term.is_elected or term.fence is not None)
+    linked.started_in += tuple(term for term in fenced if term not in known)
 
 
 def context_for_helper() -> Context:

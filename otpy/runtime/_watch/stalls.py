@@ -82,7 +82,7 @@ class Timing:
         )
 
 
-def _timing_of(proc: Process) -> Timing:
+def timing_of(proc: Process) -> Timing:
     """Return the record of the present callback. The process and a check may both create it."""
     with proc.node.stalls.lock:
         timing = proc.timing
@@ -104,7 +104,7 @@ def untimed(me: Process) -> Generator[None]:
 
 def note_task(server: Process, task: Pid) -> None:
     """Note that the present callback of a server has started a task."""
-    tasks = _timing_of(server).tasks
+    tasks = timing_of(server).tasks
     while tasks and tasks[-1] not in server.node.procs:  # the callback may run forever
         tasks.pop()
     tasks.append(task)
@@ -158,7 +158,7 @@ class Stalls:
         """Add the time since the last check to each callback that ran then, too."""
         asked = 0
         for proc in busy:
-            timing = _timing_of(proc)
+            timing = timing_of(proc)
             if not timing.is_seen:
                 timing.is_seen = True
                 continue

@@ -1,0 +1,244 @@
+"""Every change that the fence makes to Python and to other libraries.
+
+Nothing is changed until the program has an election or a ledger that can fence, or calls
+``election.fence``. Each wrapper calls the method that it has found, so it may come before or after
+the wrappers of Sentry and OpenTelemetry. ``docs/internals.md`` lists the hooks.
+"""
+
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial, wraps
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+from otpy.behaviours.isolation import repeat_in_isolated_terms
+from otpy.election._fence.places import PLACES, Place
+from otpy.election._reports import LOG
+from otpy.runtime._ending import origins
+from otpy.runtime._ending.loans import lend_to_thread, run_in_terms
+from otpy.runtime._ending.term import Term
+from otpy.terms.errors import BadArgument, LeaseLost
+
+if TYPE_CHECKING:
+    from otpy.election._fence.for_sqlalchemy import DialectFence
+
+FENCE = "otpy_fence"  # the attribute in which a dialect of SQLAlchemy stores its ``DialectFence``
+_LOCK = threading.RLock()  # nothing is imported under it
+_DONE = set[str]()
+_INSISTED = set[str]()  # the addresses of the engines for which an isolated child's parent insists
+
+
+def protect(place: Place) -> None:
+    """Turn the fence on for the table of an election or a ledger."""
+    PLACES.add(place)
+    install()
+
+
+def install(_argument: str = "") -> None:
+    """Hook into threads, into the libraries that are loaded, and into the others once they are."""
+    with _LOCK:
+        if _is_first("threads"):
+            repeat_in_isolated_terms(install, "")
+            _wrap(ThreadPoolExecutor, "submit", _submit)
+            _wrap(threading.Thread, "start", _start)
+            sys.meta_path.insert(0, _AfterImport())
+    for library, hook in LIBRARIES.items():
+        if library in sys.modules and library not in _DONE:
+            hook()
+
+
+def _is_first(name: str) -> bool:
+    is_first = name not in _DONE
+    _DONE.add(name)
+    return is_first
+
+
+def _wrap(cls: type, name: str, wrapper: Callable[..., Any]) -> None:
+    method = getattr(cls, name)
+
+    @wraps(method)
+    def wrapped(*args: Any, **named: Any) -> Any:
+        return wrapper(method, *args, **named)
+
+    setattr(cls, name, wrapped)
+
+
+# Threads.
+
+
+def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> Any:
+    """Let a job carry its terms, because the pool's thread may serve other code too."""
+    terms = origins.current_terms()
+    # The executor of subinterpreters pickles its jobs.
+    if not _has_fence(terms) or type(pool).__module__ == "concurrent.futures.interpreter":
+        return submit(pool, job, *args, **named)
+    # A thread that the pool starts now does not belong to the caller.
+    future: Future[Any] = run_in_terms([], submit, pool, _run_job, terms, job, *args, **named)
+    for term in terms:
+        if term.is_leadership and term.fence is not None:
+            term.add_job(future)
+    return future
+
+
+def _run_job(terms: list[Term], job: Any, /, *args: Any, **named: Any) -> Any:
+    try:
+        return run_in_terms(terms, job, *args, **named)
+    except LeaseLost as error:  # perhaps nobody asks the future for its result
+        LOG.warning("the fence has refused a job of an executor: %s", error)
+        raise
+
+
+def _start(start: Any, thread: threading.Thread, /, *args: Any, **named: Any) -> Any:
+    if _has_fence(terms := origins.current_terms()) and not thread.name.startswith("otpy"):
+        lend_to_thread(thread, terms)
+    return start(thread, *args, **named)
+
+
+def _has_fence(terms: list[Term]) -> bool:
+    return any(term.fence is not None for term in terms)
+
+
+# SQLAlchemy.
+
+
+def insist_on_engine(engine: Any) -> None:
+    """Do what ``election.fence`` does for an engine. Raises ``BadArgument``."""
+    from otpy.election._fence.for_sqlalchemy import address_of, check_engine
+
+    check_engine(engine)
+    install()
+    _fence_of(engine).insists = True
+    repeat_in_isolated_terms(insist_on_address, address_of(engine))
+
+
+def insist_on_address(address: str) -> None:
+    """Do the same in an isolated child, for each engine that it creates with this address."""
+    _INSISTED.add(address)
+    install()
+
+
+def _hook_sqlalchemy() -> None:
+    from sqlalchemy import event
+    from sqlalchemy.engine import Dialect
+
+    with _LOCK:
+        if _is_first("sqlalchemy"):
+            for name in ("do_execute", "do_executemany", "do_execute_no_params"):
+                event.listen(Dialect, name, _find_engine)
+
+
+def _find_engine(*args: Any) -> None:
+    """Fence an engine just before its first statement."""
+    context = args[-1]
+    if hasattr(context.dialect, FENCE) or not (_INSISTED or context.dialect.name == "postgresql"):
+        return
+    from otpy.election._fence.for_sqlalchemy import address_of
+
+    engine = context.root_connection.engine
+    insists = address_of(engine) in _INSISTED
+    if insists or context.dialect.name == "postgresql":
+        _fence_of(engine).insists |= insists
+
+
+def _fence_of(engine: Any) -> "DialectFence":
+    from sqlalchemy import event
+
+    from otpy.election._fence.for_sqlalchemy import DialectFence
+
+    dialect = engine.dialect
+    with _LOCK:
+        if not hasattr(dialect, FENCE):
+            made = DialectFence(dialect)
+            for name, wrapper in made.wrappers().items():
+                setattr(dialect, name, partial(wrapper, getattr(dialect, name)))
+            event.listen(engine, "handle_error", made.explain_error, retval=True)
+            setattr(dialect, FENCE, made)
+    fence: DialectFence = getattr(dialect, FENCE)
+    return fence
+
+
+# Django.
+
+
+def insist_on_alias(alias: str) -> None:
+    """Do what ``election.fence`` does for an alias of ``DATABASES``."""
+    from otpy.election._fence.for_django import INSISTED
+
+    INSISTED.add(alias)
+    install()
+    repeat_in_isolated_terms(insist_on_alias, alias)
+
+
+def _hook_django() -> None:
+    from django.db.backends.base.base import BaseDatabaseWrapper
+    from django.db.backends.utils import CursorWrapper
+
+    from otpy.election._fence import for_django
+
+    with _LOCK:
+        if _is_first(DJANGO):
+            for name in ("execute", "executemany", "callproc"):
+                _wrap(CursorWrapper, name, for_django.execute)
+            _wrap(BaseDatabaseWrapper, "commit", for_django.commit)
+            for name in ("rollback", "connect"):
+                _wrap(BaseDatabaseWrapper, name, for_django.end_transaction)
+
+
+# Libraries that a job imports only when it runs.
+
+DJANGO = "django.db.backends.base.base"
+LIBRARIES: dict[str, Callable[[], None]] = {"sqlalchemy": _hook_sqlalchemy, DJANGO: _hook_django}
+
+
+class _AfterImport:
+    """The finder that hooks into a library when its import has finished."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if name not in LIBRARIES:
+            return None
+        later = sys.meta_path[sys.meta_path.index(self) + 1 :]
+        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in later)), None)
+        if spec is not None and spec.loader is not None:
+            loader: Any = spec.loader
+            loader.exec_module = partial(_load_and_hook, loader.exec_module)
+        return spec
+
+
+def _load_and_hook(load: Callable[[ModuleType], None], module: ModuleType) -> None:
+    load(module)
+    if hook := LIBRARIES.get(module.__name__):  # a loader may serve many modules
+        hook()
+
+
+# Plain connections.
+
+
+def refuse_block(connection: Any) -> None:
+    """Refuse ``connection.transaction()`` until the transaction that the fence began has ended.
+
+    psycopg commits such a block only if the block has begun the transaction.
+    """
+    names = ("transaction", "commit", "rollback")
+    if not hasattr(type(connection), "transaction") or vars(connection).keys() & names:
+        return  # the connection is a proxy or one of psycopg2, or has replaced methods
+    alive = weakref.ref(connection)  # a connection that the user drops must release its locks
+
+    def call(name: str, *args: Any, **named: Any) -> Any:
+        own: Any = alive()
+        if name == "transaction" and own.info.transaction_status:
+            raise BadArgument(
+                "election.fence(connection) has begun a transaction, so this block would be only "
+                "a savepoint, and commit nothing. Call election.fence inside the block"
+            )
+        for one in names:
+            delattr(own, one)
+        return getattr(own, name)(*args, **named)
+
+    for name in names:
+        setattr(connection, name, partial(call, name))

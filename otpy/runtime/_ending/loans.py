@@ -1,0 +1,53 @@
+"""Terms that code lends to a job of an executor, or to a thread that it starts.
+
+Neither is a member of a term, and a thread may serve other code later on. So a loan is limited: a
+job has the terms until it returns, and a thread until the code that started it has returned.
+"""
+
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from otpy.runtime._current import running_task
+from otpy.runtime._ending.origins import JOB, LOAN, Loan, current_loan, current_origin
+from otpy.runtime._ending.phases import runs_code
+from otpy.runtime._watch.stalls import Timing, timing_of
+from otpy.runtime.process_state import Process
+
+if TYPE_CHECKING:
+    from otpy.runtime._ending.term import Term
+
+T = TypeVar("T")
+
+
+def run_in_terms(terms: list["Term"], function: Callable[..., T], /, *args: Any, **named: Any) -> T:
+    """Call a function that works for these terms, whichever thread and context it has."""
+    has_returned = False
+    earlier, JOB.loan = JOB.loan, Loan(terms, lambda: not has_returned)
+    try:
+        return function(*args, **named)
+    finally:
+        has_returned, JOB.loan = True, earlier
+
+
+def lend_to_thread(thread: threading.Thread, terms: list["Term"]) -> None:
+    """Let a thread that is about to start work for the terms of the calling code."""
+    origin, task = current_origin(), running_task()
+    lasts: Callable[[], bool]
+    if (loan := current_loan(origin)) is not None:
+        lasts = loan.lasts
+    elif origin is None:
+        return
+    elif task is not None and task is not getattr(origin.proc, "task", None):
+        lasts = lambda: not task.done()  # noqa: E731 - the task may outlive its callback
+    else:
+        proc = origin.proc
+        lasts = partial(_still_runs, proc, None if proc.server is None else timing_of(proc))
+    setattr(thread, LOAN, Loan(terms, lasts))
+
+
+def _still_runs(proc: Process, callback: Timing | None) -> bool:
+    """Return whether a process still runs its function, or the callback that has this record."""
+    is_same = callback is None or (proc.is_busy and proc.timing is callback)
+    return is_same and (proc.alive or runs_code(proc))
