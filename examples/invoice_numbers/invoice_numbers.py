@@ -6,8 +6,8 @@ fence keeps it from committing then. Run this on each host:
 
     DATABASE_URL=postgresql+psycopg://... otpy run examples.invoice_numbers.invoice_numbers:children
 
-In development, the same program runs with ``sqlite:///books.db``, where the fence only checks the
-lease. If your production database is not PostgreSQL, see ``with_token.py``.
+In development, the same program runs with ``sqlite:///books.db``. If your production database has no
+fence, see ``with_token.py``.
 """
 
 import logging
@@ -55,7 +55,6 @@ def numbering() -> election.Election:
 def children() -> list[Any]:
     """Return the children of every node."""
     engine = create_engine(os.environ["DATABASE_URL"])
-    election.fence(engine)
     migration = election.in_database("invoice tables", engine.url)
     return [
         election.once(migration, Base.metadata.create_all, engine),

@@ -45,6 +45,9 @@ def sqlstate(error: BaseException) -> str | None:
     for one in (error, error.__cause__):
         if state := getattr(one, "sqlstate", None) or getattr(one, "pgcode", None):
             return str(state)
+        match one and one.args:
+            case [{"C": str(state)}]:  # pg8000 passes on the fields of the server's message
+                return state
     return None
 
 

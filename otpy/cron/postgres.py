@@ -33,7 +33,7 @@ from otpy.cron.database import (
     check_format,
     stored_format,
 )
-from otpy.election._fence.places import Place, find_server
+from otpy.election._fence.places import Place, find_place
 from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -209,7 +209,8 @@ class PostgresDatabase(Database):
             missing = [table for table in ADDED_TABLES if not self.may_use(made, table)]
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
-        self._place = self._find_place()
+        schema = self._found_schema or ""
+        self._place = find_place(lambda sql: self.read(sql)[0], self.url, schema, "otpy_cron_slot")
         if not has_index:
             self._add_index()
         if not all(map(self._migrate, missing)) and not self._is_checked:
@@ -217,11 +218,6 @@ class PostgresDatabase(Database):
         if not self._is_checked:
             warn_if_exposed(self.read, *TABLES, *ADDED_TABLES)
         self._is_checked = True
-
-    def _find_place(self) -> Place:
-        ((database, role),) = self.read("SELECT current_database()::text, session_user::text")
-        server = find_server(lambda query: self.read(query)[0])
-        return Place(server, database, self._found_schema or "", "otpy_cron_slot", role)
 
     @property
     def place(self) -> Place | None:

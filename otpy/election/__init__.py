@@ -121,7 +121,7 @@ In an SQL database, the shortest ``ttl`` is one second, while some other stores,
 have a higher minimum. With ``ttl=1``, another node takes over in about a second, whether the leader
 was killed, frozen or cut off. In return, a healthy leader loses its term whenever a call holds the
 GIL, or the database stops answering, for most of a second. A short lease also leaves less time for
-the old leader's last commit to finish, so use it only with ``election.fence`` or a fencing token.
+the old leader's last commit to finish, so use it only with the fence or a fencing token.
 
 If your leader should instead keep its term through a restart of the database, choose a ``ttl`` well
 above the time of that restart. Django's ``DatabaseElection`` takes ``ttl=`` too, and ``otpy lead``
@@ -135,7 +135,7 @@ of a pooler, give the election the database's own URL in place of the pooler's. 
 
 ## Checking the token yourself
 
-Where ``election.fence`` does not apply, keep the highest ``lease.token`` in a row, and update that
+Where the fence does not apply, keep the highest ``lease.token`` in a row, and update that
 row first in each transaction. A leader that freezes then keeps the row locked, so have the database
 end idle transactions. In PostgreSQL, set ``idle_in_transaction_session_timeout``. In MySQL, send
 ``SET SESSION wait_timeout = 10`` instead. MySQL then also closes the connection while it is idle in

@@ -382,7 +382,7 @@ class QuorumError(OtpyError):
 
 
 class LeaseLost(OtpyError):
-    """``election.fence`` has refused a transaction, because the leader's term is over.
+    """The fence has refused a transaction, because a leader's term or a cron job's claim is over.
 
     Let this error end your process. The supervisor restarts it, and the next leader does the work.
     Trying again in the same term fails in the same way.

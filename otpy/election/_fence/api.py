@@ -13,18 +13,13 @@ MYSQL_DRIVERS = ("pymysql", "MySQLdb", "mysql", "mariadb", "aiomysql", "asyncmy"
 
 
 def fence(database: object) -> None:
-    """Keep former leaders from committing to the database that holds their election.
+    """Fence a transaction on a plain connection, or insist on a fence for an engine or alias.
 
-    ::
-
-        engine = create_engine(URL)
-        election.fence(engine)  # in Django: election.fence("default")
-
-        class Billing(Leader, election=election.in_database("billing", URL), every=60): ...
-
-    With PostgreSQL, once a new leader has begun, no fenced transaction of an earlier leader commits
-    or holds a lock. The former leader gets ``LeaseLost``. With SQLite, the fence only checks the
-    lease before each statement and commit, so that the same program runs in development.
+    **You rarely need this call.** If a leader is elected in PostgreSQL, its code is fenced on every
+    engine of SQLAlchemy and every alias of Django that leads to the same database: once a new
+    leader has begun, no transaction of an earlier one commits or holds a lock. The former leader
+    gets ``LeaseLost``. A cron job is fenced in the same way by its claim, in the ledger's database.
+    Other databases and replicas are left alone.
 
     The fence needs no table or server setting, and works behind a pooler such as PgBouncer. It
     relies on the database's record of the election, so a failover that loses commits may let a
@@ -32,62 +27,53 @@ def fence(database: object) -> None:
 
     ``database`` is one of these:
 
-    - An engine of SQLAlchemy, blocking or async, with the driver psycopg, psycopg2 or asyncpg. One
-      call covers all its connections, even the open ones, and a second call does nothing.
-    - An alias from Django's ``DATABASES``. One call is enough here, too, but not in your settings.
-    - A connection of psycopg, psycopg2 or sqlite3. The call covers one transaction, so make it
-      first in each, and outside any savepoint. With psycopg, make it inside the block of
-      ``connection.transaction()``, because after the call that block would be only a savepoint, and
-      would commit nothing. Except in isolated code, otpy warns you if the callback then returns
-      without a commit. If the next leader ends the transaction later on, you get the driver's
-      error. For an ``AsyncConnection``, await ``aio.election.fence``.
+    - A connection of psycopg, psycopg2 or sqlite3, whose statements otpy cannot see. The call
+      covers one transaction, so make it first in each, and outside any savepoint. If you use
+      psycopg's ``connection.transaction()``, make the call inside that block. If the next leader
+      ends the transaction later on, you get the driver's error. For an ``AsyncConnection``, await
+      ``aio.election.fence``.
+    - An engine of SQLAlchemy, blocking or async, or an alias from Django's ``DATABASES``. One call
+      is enough, but not in Django's settings. From then on, a leader that cannot be fenced there
+      gets ``StoreRefused``: one that is elected elsewhere, or a ``Global`` server that ticks
+      without a database. With SQLite, the call adds a check of the lease before each statement and
+      commit, so that the same program runs in development.
 
     **Which code is fenced.** A ``Leader`` is fenced from ``elected`` until ``surrendered`` has
-    returned, and a child with ``election=`` for its whole life. So is what they start meanwhile:
-    linked processes on the same node, asyncio tasks, ``asyncio.to_thread``, ``process.blocking``
-    and Django's async ORM. Such code belongs to that one term, even if it lives longer. In a
-    graceful stop or after ``election.resign``, ``surrendered`` may still write. A transaction that
-    has begun earlier, as in ``init``, is fenced from its first statement in a term.
+    returned, a child with ``election=`` for its whole life, and a ``Global`` server in its ticks.
+    So is what they start meanwhile: linked processes on the same node, isolated code, asyncio
+    tasks, ``process.blocking``, and jobs of a ``ThreadPoolExecutor``. Such code belongs to that one
+    term, even if it lives longer. A graceful stop keeps the term for such jobs until its deadline,
+    and ``surrendered`` may still write. A transaction that has begun earlier, as in ``init``, is
+    fenced from its first statement in a term.
 
-    Isolated code in a term is fenced with all its threads. It creates its engines anew, so there
-    the fence covers each engine that has the URL of a fenced one.
+    A plain thread is fenced until the callback that started it has returned, because it may serve
+    other code afterwards. What a cron job leaves running is fenced until the job has succeeded.
 
     Other code is not affected, and sends no further statement. That includes web requests,
-    followers, plain threads, processes without a link, and the function of ``election.once``. If a
-    leader is elected in another way, such as by ``Global`` or ``Etcd``, you get one warning.
-
-    Nor does the fence cover the threads of ``loop.run_in_executor``, a task on another node, or a
-    server that a ``Leader`` has started in ``init``. The same goes for your job's own code if you
-    call it directly, as from a shell.
-
-    Cron jobs, durable servers and saved tasks are not fenced either, because they run outside any
-    term. To fence cron jobs, start ``Cron`` as a child with ``election=``. In a durable server,
-    keep the data in the state or in a ``horde.Row``, or write it from a saved task. In a saved
-    task, put ``horde.task_id()`` into a unique column, so that a second attempt cannot write again.
+    processes without a link, a server that the leader calls, a task on another node, the function
+    of ``election.once``, durable servers and saved tasks. The same goes for your job's own code if
+    you call it directly, as from a shell.
 
     **Former leaders.** A ``Leader`` lives on as a follower, and so do its timers and its chains of
-    ``handle_continue``. If it then writes through a fenced engine or alias, the write goes through,
-    and you get one warning for that process. otpy recognizes a write by the keyword ``INSERT``,
-    ``UPDATE``, ``DELETE`` or ``MERGE``, so it misses a function or procedure that writes. There is
-    no warning in ``surrendered`` or ``terminate``. Nor is there one while the process handles a
-    call or a cast, since you may want a follower to serve those, or for a write through a plain
-    connection, which otpy cannot see. To poll only during a term, use ``every=``, or a linked task
+    ``handle_continue``. Their transactions are read-only, and a write raises ``LeaseLost``. The
+    process may still write in ``terminate``, and while it handles a call or a cast, since you may
+    want a follower to serve those. To poll only during a term, use ``every=``, or a linked task
     that ``elected`` starts.
 
-    **Statements.** The fence adds one statement to each transaction of a term, even if that only
-    reads. With autocommit it also adds ``BEGIN`` and ``COMMIT``, so a procedure cannot commit by
-    itself. A statement that cannot run in a transaction, such as ``VACUUM``, runs after a check of
-    the lease, with one warning. To call a procedure that commits, use an engine or alias without a
-    fence.
+    **Statements.** The fence adds one round trip to each transaction of a term, even if that only
+    reads. With autocommit it puts each statement into a transaction, which adds two. It also asks
+    each connection once which database it leads to. A statement that cannot run in a transaction,
+    such as ``VACUUM`` or a procedure that commits, runs after a check of the lease, and a successor
+    does not end it. Where you insist on a fence, such a procedure fails.
 
-    You may begin a transaction with ``SET TRANSACTION``, if you send it by itself, as a plain
-    string with no comment in front. On a plain connection, send it before you call this function.
+    You may begin a transaction with ``SET TRANSACTION``, if you send it by itself. With REPEATABLE
+    READ or SERIALIZABLE, a leading ``LOCK TABLE`` also comes before the fence's statement, which
+    would take the snapshot. A successor must wait for a leader that freezes right after that lock.
+    On a plain connection, send both before you call this function.
 
-    With REPEATABLE READ or SERIALIZABLE, the fence's statement takes the snapshot, so a
-    ``LOCK TABLE`` of yours comes after the snapshot. otpy does not see what you send through
-    ``cursor.copy`` or the driver's own connection, nor a ``COMMIT`` inside a script of several
-    statements. So use ``cursor.copy`` and the driver's connection only in a transaction that has
-    already sent an ordinary statement.
+    otpy does not see what you send through ``cursor.copy`` or the driver's own connection, nor a
+    ``COMMIT`` inside a script of several statements. So use those only in a transaction that has
+    already sent an ordinary statement. A two-phase transaction in a term raises ``BadArgument``.
 
     **Ended connections.** A new leader never ends the connections of another election, or those of
     its own successor. But PostgreSQL can end only a whole connection. If the old transaction
@@ -98,15 +84,14 @@ def fence(database: object) -> None:
     An SQLAlchemy ``Session`` whose connection was ended is unusable until you roll it back, so open
     a new one in each tick.
 
-    **Rights.** Your application's role must be able to read ``otpy_elections``, and the election's
-    role must be able to end your application's connections. Both hold if they are the same role.
-    Otherwise, grant ``SELECT`` to the first, and ``pg_signal_backend`` to the second. A candidate
-    that cannot end an old transaction waits for it, and reports the problem ``former_leader``.
+    **Rights.** If your application logs in with another role than otpy, it should be able to read
+    ``otpy_elections`` and ``otpy_cron_slot``, and otpy's role should be able to end its
+    connections. Each node checks that when an engine or alias is first used, and logs the ``GRANT``
+    that is missing. Without the first right, otpy checks the lease on a connection of its own,
+    which is slower, or raises ``StoreRefused`` where you insist. Without the second, a successor
+    waits for the old transaction, and a candidate reports the problem ``former_leader``.
 
-    Raises ``BadArgument`` for MySQL and other databases, where you need ``lease.token`` instead.
-    In a term, a two-phase transaction raises ``BadArgument``, too. A statement in a term raises
-    ``StoreRefused`` if it goes to a replica or to another database than the election's, or if a
-    right is missing.
+    Raises ``BadArgument`` for other databases, where you need ``lease.token`` instead.
     """
     given: Any = database
     if isinstance(database, str) and has_django_settings():

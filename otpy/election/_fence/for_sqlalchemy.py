@@ -132,6 +132,7 @@ class EngineGuard(Guard):
         super().__init__(pooled.driver_connection, transaction, fence.dialect.name, fence.insists)
         self.dialect = fence.dialect
         self.connection = pooled.dbapi_connection  # an async driver comes in a blocking adapter
+        self.takes_scripts = self.dialect.driver != "asyncpg"
 
     def is_idle(self) -> bool:
         if self.dialect.driver == "asyncpg":

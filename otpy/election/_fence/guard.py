@@ -5,6 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -12,7 +13,16 @@ from otpy._stores.postgres import sqlstate
 from otpy.election._fence import leases, side_effects
 from otpy.election._fence.leases import Marks
 from otpy.election._fence.mark import Mark, ReadOnly
-from otpy.election._fence.places import PLACES, Place, Reach, find_reach, missing_rights
+from otpy.election._fence.places import (
+    FENCED,
+    MAY_CHANGE,
+    PLACES,
+    Place,
+    Reach,
+    find_reach,
+    has_started_at,
+    missing_rights,
+)
 from otpy.election._fence.statements import first_word, has_query, is_control, is_write, text_of
 from otpy.election._reports import LOG
 from otpy.runtime._ending import origins
@@ -37,8 +47,7 @@ MISSING_RIGHTS = (
 
 # The connection of the caller's open ``slot.transaction()``.
 SLOT_CONNECTION: ContextVar[object] = ContextVar("otpy_slot_connection", default=None)
-# Where each connection of a driver leads. A replica may be promoted, so that answer is stored for
-# one mark only.
+# Where each connection of a driver leads. An answer that may change is valid for one mark only.
 _REACHES = WeakKeyDictionary[Any, dict[Place, tuple[Reach, Mark | ReadOnly]]]()
 
 
@@ -65,6 +74,8 @@ class Guard(ABC):
 
     ``insists`` is True if the program has called ``election.fence`` for the connection.
     """
+
+    takes_scripts = True  # whether ``send`` can send several statements at once
 
     def __init__(self, driver: Any, transaction: Transaction, vendor: str, insists: bool) -> None:
         self.driver = driver
@@ -178,8 +189,9 @@ class Guard(ABC):
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
         self.transaction.begin()
         try:
-            self.send("BEGIN")
-            self.mark(marks)
+            if not self.takes_scripts:
+                self.send("BEGIN")
+            self.mark(marks, first="BEGIN; " if self.takes_scripts else "")
             result = run()
         except BaseException as error:
             # The rollback fails if the connection is broken, which ``error`` already reports.
@@ -218,21 +230,25 @@ class Guard(ABC):
             origins.with_terms(leases.check, marks, text)
         return marks
 
-    def mark(self, marks: Marks) -> None:
-        """Give the transaction the marks that it lacks. Raises ``LeaseLost``, ``StoreRefused``."""
+    def mark(self, marks: Marks, first: str = "") -> None:
+        """Give the transaction the marks that it lacks. Raises ``LeaseLost``, ``StoreRefused``.
+
+        ``first`` is SQL that shares the round trip of the first mark.
+        """
         for mark in marks:
             if mark in self.transaction.marks:
                 continue
             if isinstance(mark, ReadOnly):
-                self.send(mark.statement)
+                self.send(first + mark.statement)
             else:
-                self._lock_and_check(mark)
+                self._lock_and_check(mark, first)
+            first = ""
             self.transaction.marks.append(mark)
 
-    def _lock_and_check(self, mark: Mark) -> None:
+    def _lock_and_check(self, mark: Mark, first: str) -> None:
         is_blind = self._reach(mark) == "blind" and not self.insists
         try:
-            self.send(mark.blind_statement if is_blind else mark.statement)
+            self.send(first + (mark.blind_statement if is_blind else mark.statement))
         except Exception as error:
             refusal: OtpyError | None
             if refusal := self.wait_for(leases.explain_refusal, mark, sqlstate(error)):
@@ -246,20 +262,20 @@ class Guard(ABC):
 
     def _here(self, marks: Marks) -> Marks:
         """Return those of the marks whose database this connection leads to."""
-        return [mark for mark in marks if self._reach(mark) in ("here", "blind")]
+        return [mark for mark in marks if self._reach(mark) in FENCED]
 
     def _reach(self, mark: Mark | ReadOnly) -> Reach:
         known = _REACHES.setdefault(self.driver, {})
         reach, asked_for = known.get(mark.place, (None, None))
-        if reach is None or (reach == "replica" and asked_for != mark):
+        if reach is None or (reach in MAY_CHANGE and asked_for != mark):
             reach = self._inquire(find_reach, mark.place)
             known[mark.place] = reach, mark
         return reach
 
-    def _inquire(self, find: Callable[[Any, Place], T], place: Place) -> T:
+    def _inquire(self, find: Callable[..., T], place: Place) -> T:
         was_idle = self.is_idle()
         try:
-            return find(self.send, place)
+            return find(self.send, place, partial(self.wait_for, has_started_at, place))
         finally:
             if was_idle and not self.is_idle():
                 with suppress(Exception):  # the user's statement reports a broken connection
@@ -296,7 +312,7 @@ class Guard(ABC):
         marks = [
             mark
             for mark in origins.with_terms(leases.marks_of)
-            if known.get(mark.place, ("",))[0] in ("here", "blind")
+            if known.get(mark.place, ("",))[0] in FENCED
         ]
         if not marks:
             return None

@@ -12,7 +12,7 @@ from otpy.behaviours._singleton.name_term import NameTerm
 from otpy.election._elector import ElectedTerm
 from otpy.election._fence.followers import FormerTerm
 from otpy.election._fence.mark import NOT_THE_HOLDER, Mark, ReadOnly
-from otpy.election._fence.places import Reach
+from otpy.election._fence.places import FENCED, Reach
 from otpy.election._fence.statements import is_write
 from otpy.election._fence.sweep import RIGHT_TO_LIST
 from otpy.election._messages import CheckHolder
@@ -69,7 +69,7 @@ def insist(terms: list[Term], reaches: list[tuple[Mark, Reach]] | None, text: st
             _check(term, text)
         elif isinstance(term, ElectedTerm):
             reach = next((one for mark, one in reaches or () if mark == term.fence), "elsewhere")
-            if reach not in ("here", "blind"):
+            if reach not in FENCED:
                 raise _unfenced(term, is_replica=reach == "replica")
     if reaches is not None and not any(term.is_elected for term in terms):
         for term in terms:

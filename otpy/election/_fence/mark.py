@@ -23,7 +23,7 @@ class Mark:
     database: str
     schema: str
     table_oid: int
-    server: int | None = None
+    server: int = 0  # as in ``Place``
     # False if the candidate lacked the privileges to look for the transactions of former leaders.
     is_swept: bool = True
 

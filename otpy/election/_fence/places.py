@@ -5,26 +5,33 @@ because a pooler or a second host name may stand between. So each connection is 
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
+from otpy._stores.address import url_key
 from otpy._stores.postgres import is_lasting, quoted
+from otpy._stores.postgres_driver import database_of
 from otpy.terms.errors import StoreError
 
 Ask = Callable[[str], Sequence[Any]]  # returns the only row of a query
 # A connection is "blind" if it leads to the database, but its role cannot read the leases.
-Reach = Literal["here", "blind", "replica", "elsewhere"]
+# A "namesake" has the database's name, but lacks the table or is on another server.
+Reach = Literal["here", "blind", "replica", "namesake", "elsewhere"]
+FENCED: Final = ("here", "blind")
+MAY_CHANGE: Final = ("replica", "namesake")  # as in a failover
 
-# The identifier of a server is the same on its replicas, so it outlasts a failover.
-SERVER: Final = "SELECT system_identifier FROM pg_control_system()"
+# The start time tells two servers apart even if one was restored from a backup of the other.
+STARTED: Final = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint"
+TIMEOUT = 5.0  # seconds in which otpy's own connection must tell that time
 RIGHT_TO_END = "GRANT pg_signal_backend TO {};"
 
 
 @dataclass(frozen=True)
 class Place:
-    """A table of leases or claims. ``server`` is None if the server hides its identifier."""
+    """A table of leases or claims. ``server`` stands for the URL by which otpy reaches it."""
 
-    server: int | None
+    server: int
     database: str
     schema: str
     table: str
@@ -43,39 +50,61 @@ class Place:
 PLACES = set[Place]()
 
 
-def find_server(ask: Ask) -> int | None:
-    """Return the server's identifier, or None if otpy's role may not read it."""
+# The URL for each ``Place.server``, and when the server at that URL was last found to have started.
+_SERVERS: dict[int, tuple[Any, int | None]] = {}
+
+
+def server_at(url: Any) -> int:
+    """Return the value of ``Place.server`` for a URL."""
+    server = hash(url_key(url))
+    _SERVERS.setdefault(server, (url, None))
+    return server
+
+
+def find_place(ask: Ask, url: Any, schema: str, table: str) -> Place:
+    """Return the place of a table, given one of otpy's connections. Raises ``StoreError``."""
+    database, role = ask("SELECT current_database()::text, session_user::text")
     try:
-        return int(ask(SERVER)[0])
+        _SERVERS[server_at(url)] = url, ask(f"SELECT {STARTED}")[0]
     except StoreError as error:
-        if not is_lasting(error):
+        if not is_lasting(error):  # a server that only imitates PostgreSQL may lack the function
             raise
-        return None
+    return Place(server_at(url), database, schema, table, role)
 
 
-def find_reach(ask: Ask, place: Place) -> Reach:
-    """Return where one of the user's connections leads. No query fails for lack of a right."""
+def has_started_at(_terms: object, place: Place, started: int) -> bool:
+    """Return whether the server of a place has this start time. Raises ``StoreError``."""
+    url, known = _SERVERS[place.server]
+    if known != started:  # there may have been a restart or a failover
+        with closing(database_of(url)) as database:
+            (((known,),),) = database.ask(f"SELECT {STARTED}", {}, TIMEOUT)
+        _SERVERS[place.server] = url, known
+    return known == started
+
+
+def find_reach(ask: Ask, place: Place, is_own: Callable[[int], bool]) -> Reach:
+    """Return where one of the user's connections leads. No query fails for lack of a right.
+
+    ``is_own`` says whether the server of the place has a given start time.
+    """
     # The name comes first and alone, because another server may only imitate PostgreSQL.
     if ask("SELECT current_database()")[0] not in (place.database, place.database.encode()):
         return "elsewhere"
-    is_replica, shows_server, may_read = ask(f"""SELECT pg_is_in_recovery(),
-has_function_privilege(to_regprocedure('pg_control_system()'), 'EXECUTE'), (
+    is_replica, started, may_read = ask(f"""SELECT pg_is_in_recovery(), {STARTED}, (
     SELECT ({may_read_as("current_user")} OR {may_read_as("session_user")})
     AND NOT row_security_active(pg_class.oid) {table_in_catalog(place)}
 )""")
-    if shows_server and place.server is not None:
-        is_same = ask(SERVER)[0] == place.server
-    else:
-        is_same = may_read is not None  # the table exists
-    if not is_same:
-        return "elsewhere"
-    return "replica" if is_replica else "blind" if may_read is False else "here"
+    if is_replica:
+        return "replica"
+    if may_read is None or not is_own(started):
+        return "namesake"
+    return "here" if may_read else "blind"
 
 
-def missing_rights(ask: Ask, place: Place) -> str:
+def missing_rights(ask: Ask, place: Place, is_own: Callable[[int], bool]) -> str:
     """Return the statements that would grant what the fence lacks on a connection, or ""."""
-    reach = find_reach(ask, place)
-    if reach not in ("here", "blind"):
+    reach = find_reach(ask, place, is_own)
+    if reach not in FENCED:
         return ""
     own = f"{sql_text(place.role)}::name"
     role, may_end = ask(f"""SELECT session_user::text,

@@ -15,7 +15,7 @@ DOUBLES_A_NUMBER = {
     ("the lock without timeouts", "`kill -9`"): False,
     ("a lock for each transaction", "closed connections"): False,
     ("the lock beside a pool", "silent network"): True,
-    ("otpy with the fence", "freeze"): False,
+    ("otpy", "freeze"): False,
 }
 
 

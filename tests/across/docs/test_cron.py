@@ -89,20 +89,12 @@ if "FREEZES" in os.environ:
 options = {"claim_time": 2, """
 
 
-@pytest.mark.parametrize(
-    ("is_elected", "ending", "numbers"),
-    [(True, "LeaseLost", [1]), pytest.param(False, "a commit", [1, 1], marks=pytest.mark.full_run)],
-)
-def test_a_frozen_job_commits_to_postgres_unless_cron_is_elected(
-    is_elected, ending, numbers, tmp_path, env, postgres_url
-):
+def test_a_frozen_job_commits_nothing_to_postgres(tmp_path, env, postgres_url):
     models = re.search(r"(?s)# models.py\n(.*?)```", (DOCS / "one-job.md").read_text())[1]
     (tmp_path / "models.py").write_text(models)
     page = (DOCS / "cron-writes.md").read_text()
     program = re.search(r"(?s)# fenced.py\n(.*?)```", page)[1].replace("options = {", FREEZE)
     program = program.replace('"0 * * * *", bill', '"0 3 29 2 *", bill_and_tell')
-    if not is_elected:
-        program += "children = [(Cron, options)]"
     (tmp_path / "fenced.py").write_text(program)
     env["DATABASE_URL"] = postgres_url.replace("postgresql", "postgresql+psycopg")
 
@@ -122,5 +114,5 @@ def test_a_frozen_job_commits_to_postgres_unless_cron_is_elected(
             b.prints("the job ended with a commit")
         finally:
             os.kill(int(re.search(r"as process (\d+)", a.text)[1]), signal.SIGCONT)
-        a.prints(f"the job ended with {ending}")
-        assert [number for (number,) in database.execute("SELECT number FROM invoices")] == numbers
+        a.prints("the job ended with LeaseLost")
+        assert [number for (number,) in database.execute("SELECT number FROM invoices")] == [1]

@@ -3,16 +3,14 @@
 import logging
 import re
 import textwrap
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
 import pytest
-import sqlalchemy
 
 import otpy
-from otpy import CallExit, GenServer, Leader, Ok, cron, election, gen_server, horde, supervisor
+from otpy import CallExit, GenServer, Ok, cron, gen_server, horde, supervisor
 from otpy.testing import eventually
 from tests.across.docs.terminal import OtpyRun
 from tests.helpers.paths import DOCS
@@ -194,60 +192,3 @@ def test_a_saved_task_whose_answer_is_lost(
     horde.call("shop", (Cart, 1), Cart.pay(), WAIT)
     eventually(lambda: horde.call("shop", (Cart, 1), Cart.read(), WAIT).items, WAIT)
     assert sum(payments.values()) == (100 if is_right else 200)
-
-
-@pytest.fixture
-def database(postgres_url):
-    """The URL, and for each call of ``bill`` whether the fence has marked its transaction.
-
-    Request this fixture first, so that the database outlives the node.
-    """
-    marks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
-    fenced = []
-
-    def create_engine(url, **options):
-        engine = sqlalchemy.create_engine(url, **options)
-        engines.callback(engine.dispose)
-        return engine
-
-    def bill(engine):
-        with engine.begin() as connection:
-            fenced.append(connection.exec_driver_sql(marks).scalar() > 0)
-
-    url = postgres_url.replace("postgresql", "postgresql+psycopg")
-    with ExitStack() as engines:
-        yield SimpleNamespace(url=url, create_engine=create_engine, bill=bill, fenced=fenced)
-
-
-def test_a_thread_pool_on_postgres(database, is_right, with_methods, start_tree):
-    engine = database.create_engine(database.url)
-    election.fence(engine)
-    leader = with_methods(
-        Leader,
-        "thread pool",
-        ", election=election.in_database('billing', URL), every=600",
-        URL=database.url,
-        ThreadPoolExecutor=ThreadPoolExecutor,
-        bill=database.bill,
-        unbilled_orders=lambda: [engine],
-    )
-    start_tree([leader])
-    assert eventually(lambda: database.fenced, WAIT)[0] == is_right
-
-
-def test_a_second_engine_on_postgres(database, is_right, run, start_tree):
-    shown = run("two engines", URL=database.url, create_engine=database.create_engine)
-
-    class Billing(Leader, election=election.in_database("billing", database.url), every=600):
-        def handle_tick(self, state):
-            database.bill(shown.batch_engine)
-
-    start_tree([Billing])
-    assert eventually(lambda: database.fenced, WAIT)[0] == is_right
-
-
-def test_a_cron_job_on_postgres(database, is_right, run, start_tree):
-    engine = database.create_engine(database.url)
-    crontab = [("* * * * * *", lambda: database.bill(engine), {"name": "billing"})]
-    start_tree(run("cron job", URL=database.url, engine=engine, crontab=crontab).children)
-    assert eventually(lambda: database.fenced, WAIT)[0] == is_right

@@ -47,22 +47,21 @@ def test_billing_runs_on_sqlite(page, tmp_path, own_cluster):
     env = {**own_cluster, "DATABASE_URL": "sqlite:///shop.db"}
     with OtpyRun(tmp_path, "billing:children", "a", env) as a:
         a.prints("billed")
-        assert "election.fence" not in a.text
 
 
 @pytest.mark.parametrize(
-    ("line", "outcome"),
+    ("url", "outcome"),
     [
-        ("election.fence(engine)", "1 passed"),
-        pytest.param("", "len([1, 1])", marks=pytest.mark.long),
+        ("URL", "1 passed"),
+        pytest.param("'sqlite:///leases.db'", "len([1, 1])", marks=pytest.mark.long),
     ],
 )
 def test_the_test_of_a_freeze_passes_only_with_the_fence(
-    line, outcome, postgres_url, tmp_path, own_cluster
+    url, outcome, postgres_url, tmp_path, own_cluster
 ):
     save(tmp_path)
     billing = tmp_path / "billing.py"
-    billing.write_text(billing.read_text().replace("election.fence(engine)", line))
+    billing.write_text(billing.read_text().replace('"billing", URL', f'"billing", {url}'))
     env = {**own_cluster, "DATABASE_URL": for_sqlalchemy(postgres_url)}
     output = run_pytest("test_billing.py", env=env, code=None)
     assert outcome in output, output
@@ -96,7 +95,7 @@ def test_the_token_stops_a_leader_at_a_greater_one(postgres_url, tmp_path, own_c
     save(tmp_path)
     execute(postgres_url, re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)[0])
     billing = tmp_path / "billing.py"
-    program = billing.read_text().replace("election.fence(engine)", "from tokens import *")
+    program = "from tokens import *\n" + billing.read_text()
     program = program.replace("last =", "check_token(db); last =")
     billing.write_text(program.replace("every=60", "every=0.1"))
     env = {**own_cluster, "DATABASE_URL": for_sqlalchemy(postgres_url)}

@@ -95,7 +95,7 @@ class Blocking:
     locks: bool = True
 
     def open(self):
-        """Set the library up, and fence it."""
+        """Set the library up."""
 
     def election(self):
         return election.in_database("billing", url(), ttl=TTL)
@@ -138,7 +138,6 @@ class Engine(Blocking):
             isolation_level=self.isolation,
             connect_args=UNPREPARED[self.driver],
         )
-        election.fence(self.engine)
 
     @contextmanager
     def transaction(self):
@@ -159,7 +158,6 @@ class Django(Blocking):
         default |= {"NAME": "postgres", "USER": "postgres", "CONN_MAX_AGE": None}
         settings.configure(DATABASES={"default": default}, INSTALLED_APPS=["otpy.django"])
         django.setup()
-        election.fence("default")
 
     def election(self):
         from otpy.django import DatabaseElection
@@ -188,7 +186,6 @@ class AsyncEngine:
     def open(self):
         address = url(f"postgresql+{self.driver}")
         self.engine = create_async_engine(address, connect_args=UNPREPARED[self.driver])
-        election.fence(self.engine)
 
     def run(self, steps):
         return process.await_coroutine(self.run_async(steps))

@@ -78,10 +78,8 @@ def beside_lock(url: str, options: str = "") -> None:
     run_alone(engine, lambda _: bill_through_pool(engine))
 
 
-def under_otpy(url: str, is_fenced: bool = True, ttl: float = TTL) -> None:
+def under_otpy(url: str, ttl: float = TTL) -> None:
     engine = create_engine(url)
-    if is_fenced:
-        election.fence(engine)
 
     class Billing(Leader, election=election.in_database("billing", url, ttl), every=1):
         def handle_tick(self, state: None) -> None:
@@ -97,9 +95,8 @@ VARIANTS: dict[str, Callable[[str], None]] = {
     "a lock for each transaction": partial(under_lock, {"advisory_": "advisory_xact_"}),
     "the lock beside a pool": beside_lock,
     "the lock beside a pool with timeouts": partial(beside_lock, options=TIMEOUTS),
-    "otpy with the fence": under_otpy,
-    "otpy with the fence and `ttl=1`": partial(under_otpy, ttl=1),
-    "otpy without the fence": partial(under_otpy, is_fenced=False),
+    "otpy": under_otpy,
+    "otpy with `ttl=1`": partial(under_otpy, ttl=1),
 }
 
 if __name__ == "__main__":

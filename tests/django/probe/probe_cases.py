@@ -244,7 +244,6 @@ def test_models_are_committed_with_the_end_of_the_slot_or_not_at_all(run, caplog
     late = assert_receive(type(me))
     eventually(lambda: not process.alive(late))
     assert {one.customer for one in Subscription.objects.all()} == {"good", "hook"}
-    assert "inside slot.transaction()" not in caplog.text
 
 
 @commits
@@ -276,12 +275,12 @@ def write_two(slot):
 
 @commits
 @pytest.mark.parametrize("by_url", [False, True])
-def test_models_that_the_slot_does_not_cover_are_warned_of(run, caplog, tmp_path, by_url):
+def test_models_that_the_slot_does_not_cover_are_refused(run, tmp_path, by_url):
     if by_url and connection.vendor == "sqlite":
         pytest.skip("the stand-in has the lock of the file")
     ledger = f"sqlite:///{tmp_path}/real.db" if by_url else cron.MemoryLedger()
-    assert run(write_two, ledger).state == "done"
-    eventually(lambda: caplog.text.count("""{"ledger": DatabaseLedger('default')}""") == 1)
+    assert """{"ledger": DatabaseLedger('default')}""" in run(write_two, ledger).reason
+    assert not Subscription.objects.exists()
     assert not (tmp_path / "real.db").exists()
 
 

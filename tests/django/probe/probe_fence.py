@@ -4,14 +4,14 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from django.db import InternalError, connection, transaction
+from django.db import InternalError, connection, connections, transaction
 from django.test import TestCase
 
 from billing.models import Subscription
 from otpy import BadArgument, Stop, election, gen_server, process, task
 from otpy.django import DatabaseElection
 from otpy.election import LeaseLost
-from otpy.election._fence.for_django import FENCED
+from otpy.election._fence.for_django import INSISTED
 from otpy.runtime._current import current
 from otpy.runtime.framework import scoped
 from otpy.testing import eventually
@@ -27,7 +27,7 @@ def only_on(*vendors):
 @pytest.fixture
 def elect(start_supervised, request, monkeypatch):
     """Return a function that starts a leader, whose predecessor still believes in its lease."""
-    election.fence("default")
+    INSISTED.clear()
     turn_off_watches(monkeypatch)
     leaders = []
 
@@ -134,14 +134,10 @@ def test_a_transaction_that_begins_with_copy_does_not_count_as_marked(elect):
 @commits
 @only_on("postgresql")
 def test_the_fence_reaches_a_connection_that_another_thread_has_opened(elect):
-    def fence_late():
-        FENCED.clear()
-        before = marks()
-        with ThreadPoolExecutor() as threads:
-            list(threads.map(election.fence, ["default", "default"]))
-        return before, marks()
-
-    assert inside(elect(), fence_late) == (0, 1)
+    with ThreadPoolExecutor(1) as threads:
+        assert threads.submit(marks).result() == 0
+        assert inside(elect(), lambda: threads.submit(marks).result()) == 1
+        threads.submit(connections.close_all)
 
 
 @commits
@@ -159,10 +155,12 @@ def test_vacuum_and_set_transaction_work(elect):
 
 @commits
 @only_on("postgresql")
-def test_a_procedure_that_cannot_commit_names_the_fence(elect):
-    sql("DO $$ BEGIN COMMIT; END $$")
-    with pytest.raises(InternalError, match="alias without a fence"):
-        inside(elect(), sql, "DO $$ BEGIN COMMIT; END $$")
+def test_a_procedure_may_commit_unless_the_program_insists(elect):
+    leader = elect()
+    inside(leader, sql, "DO $$ BEGIN COMMIT; END $$")
+    election.fence("default")
+    with pytest.raises(InternalError, match="alias for which you do not call it"):
+        inside(leader, sql, "DO $$ BEGIN COMMIT; END $$")
 
 
 class Poller(Job):
@@ -181,15 +179,14 @@ class AsyncPoller(Job):
 @commits
 @only_on("postgresql")
 @pytest.mark.parametrize("job", [Poller, AsyncPoller])
-def test_a_former_leader_that_goes_on_writing_gets_one_warning(elect, job, caplog):
+def test_a_former_leader_that_goes_on_writing_is_refused(elect, job, caplog):
     old = elect(job)
     elect()
     election.resign(old)
     assert not leads(old)
-    for customer in ("ada", "bob"):
-        process.send(old, customer)
-    eventually(lambda: customers() == ["ada", "bob"], 60)
-    assert caplog.text.count("but goes on writing") == 1
+    process.send(old, "ada")
+    eventually(lambda: "so the fence refuses its write" in caplog.text, 60)
+    assert customers() == []
 
 
 class Polite(Job):
@@ -205,7 +202,7 @@ class Polite(Job):
 
 @commits
 @only_on("postgresql")
-def test_requests_reads_and_last_words_of_a_former_leader_get_no_warning(elect, caplog):
+def test_requests_reads_and_last_words_of_a_former_leader_pass(elect):
     old = elect(Polite)
     elect()
     election.resign(old)
@@ -214,12 +211,11 @@ def test_requests_reads_and_last_words_of_a_former_leader_get_no_warning(elect, 
     gen_server.cast(old, "cast")
     process.send(old, "read and stop")
     eventually(lambda: customers() == ["call", "cast", "terminate"], 60)
-    assert "but goes on writing" not in caplog.text
 
 
 @commits
 @only_on("postgresql")
-def test_a_write_in_surrendered_gets_no_warning(elect, caplog):
+def test_a_write_in_surrendered_passes(elect):
     class Leaving(Job):
         def surrendered(self, state):
             if not customers():
@@ -227,7 +223,6 @@ def test_a_write_in_surrendered_gets_no_warning(elect, caplog):
 
     election.resign(elect(Leaving))
     eventually(lambda: customers() == ["surrendered"], 60)
-    assert "but goes on writing" not in caplog.text
 
 
 @commits
@@ -245,6 +240,7 @@ def test_sqlite_checks_the_lease(elect, caplog):
         current().term.record.until = 0.0  # as after a freeze
 
     leader = elect()
+    election.fence("default")
     inside(leader, subscribe)
     with pytest.raises(LeaseLost):
         inside(leader, outlast_the_lease)
@@ -260,6 +256,7 @@ class TestThatIsRolledBack(TestCase):
 
     def test_the_test_and_its_leader_use_the_database(self):
         leader = self.elect()
+        election.fence("default")
         assert inside(leader, customers) == []
         gen_server.stop(leader)
         subscribe()

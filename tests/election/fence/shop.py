@@ -35,11 +35,15 @@ class Job(Leader, Clerk):
         process.put("leads", False)
 
 
-class AsyncJob(Job):
+class AsyncClerk(Clerk):
     """Runs its functions as ``AsyncEngine`` does, so that they can use its ``sync_engine``."""
 
     async def handle_call(self, function, from_, state):
         return await greenlet_spawn(super().handle_call, function, from_, state)
+
+
+class AsyncJob(Job, AsyncClerk):
+    pass
 
 
 def inside(server, function, *args):
@@ -89,12 +93,12 @@ class Shop:
     def marks(self):
         return self.server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'")[0][0]
 
-    def engine(self, driver="psycopg", url=None, is_fenced=True, **options):
+    def engine(self, driver="psycopg", url=None, insists=False, **options):
         """Return an engine. One with an async driver works only inside this shop's servers."""
         pytest.importorskip(driver.removesuffix("_async"))
         url = (url or self.server.url()).replace("postgresql", f"postgresql+{driver}")
         engine = (create_async_engine if "async" in driver else create_engine)(url, **options)
-        if is_fenced:
+        if insists:
             election.fence(engine)
         if "async" not in driver:
             self.cleanup.callback(engine.dispose)
@@ -116,6 +120,12 @@ class Shop:
     def candidate(self, chosen=None, job=None):
         cls = type("Billing", (job or self.job,), {}, election=chosen or self.election())
         pid = gen_server.start(cls, None)
+        self.cleanup.callback(process.exit, pid, "kill")
+        return pid
+
+    def stranger(self):
+        """Return a server that takes part in no election."""
+        pid = gen_server.start(AsyncClerk if issubclass(self.job, AsyncClerk) else Clerk, None)
         self.cleanup.callback(process.exit, pid, "kill")
         return pid
 

@@ -1,6 +1,7 @@
 """Which code is fenced: each kind of child, its helpers, and the ends of a term."""
 
 import asyncio
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
@@ -12,6 +13,7 @@ from sqlalchemy import NullPool, create_engine, text
 from otpy import (
     GenServer,
     Ok,
+    StoreRefused,
     Supervisor,
     Task,
     aio,
@@ -29,18 +31,14 @@ from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Clerk, Job, inside, leads, write
 from tests.helpers.waiting import until
 
-election.fence(create_engine("sqlite://"))  # isolated children import this line, too
-
 
 def new_engine(url):
     return create_engine(url.replace("postgresql", "postgresql+psycopg"), poolclass=NullPool)
 
 
-def hold(url, is_fenced=True):
+def hold(url):
     """Write an invoice, and wait in the database until the connection is ended."""
     engine = new_engine(url)
-    if is_fenced:
-        election.fence(engine)
     try:
         with engine.begin() as connection:
             connection.execute(text(INSERT))
@@ -87,10 +85,25 @@ class IsolatedAsync(Server, isolated=True):
         await hold_async_connection(url)
 
 
-class FencedOnlyInTheParent(Task, isolated=True):
+class IsolatedTask(Task, isolated=True):
     @classmethod
     def run(cls, url):
-        hold(url, is_fenced=False)
+        hold(url)
+
+
+def hold_in_an_executor(url):
+    with ThreadPoolExecutor() as threads:
+        threads.submit(hold, url)
+
+
+async def hold_in_the_loops_executor(url):
+    await asyncio.get_running_loop().run_in_executor(None, hold, url)
+
+
+def hold_in_a_thread(url):
+    thread = threading.Thread(target=hold, args=(url,))
+    thread.start()
+    thread.join()
 
 
 class Tree(Supervisor):
@@ -110,10 +123,13 @@ class Actor(pykka.ThreadingActor):
 CHILDREN = {
     **{
         cls.__name__: lambda url, cls=cls: (cls, url)
-        for cls in (Server, Green, Trapping, Isolated, IsolatedAsync, FencedOnlyInTheParent, Tree)
+        for cls in (Server, Green, Trapping, Isolated, IsolatedAsync, IsolatedTask, Tree)
     },
     "task": lambda url: (Task, partial(hold, url)),
     "coroutine": lambda url: (Task, partial(hold_on_a_thread, url)),
+    "executor": lambda url: (Task, partial(hold_in_an_executor, url)),
+    "run_in_executor": lambda url: (Task, partial(hold_in_the_loops_executor, url)),
+    "thread": lambda url: (Task, partial(hold_in_a_thread, url)),
     "pool": lambda url: pool.child_spec(Server, url, size=1),
     "pykka": lambda url: pykka_child(Actor, url),
 }
@@ -122,22 +138,19 @@ SLEEPERS = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
 @pytest.mark.parametrize("kind", CHILDREN)
 def test_the_successor_ends_the_transaction_of_each_kind_of_child(shop, kind):
-    shop.engine()
     child = supervisor.child_spec(CHILDREN[kind](shop.server.url()), election=shop.election())
     tree = supervisor.start_link([child])
     until(lambda: shop.server.sql(SLEEPERS))
     shop.successor()
     assert not shop.server.sql(SLEEPERS)
-    if kind not in ("Isolated", "IsolatedAsync", "FencedOnlyInTheParent"):  # these may be killed
+    if kind not in ("Isolated", "IsolatedAsync", "IsolatedTask"):  # these may be killed
         until(lambda: shop.server.sql("SELECT number FROM invoice") == [(-1,)])
     supervisor.stop(tree)
 
 
 def attempt(url):
-    engine = new_engine(url)
-    election.fence(engine)
     try:
-        write(engine)
+        write(new_engine(url))
     except LeaseLost:
         return "refused"
     return "written"
@@ -153,12 +166,28 @@ def test_an_isolated_task_gets_the_error(shop):
     assert in_isolated_task() == "written"
 
 
-def test_a_plain_thread_another_server_and_a_follower_are_not_fenced(shop):
+def insist_and_attempt(url):
+    try:
+        return attempt(url)
+    except StoreRefused:
+        return "cannot be fenced"
+
+
+def test_isolated_code_insists_where_its_parent_does(shop):
+    shop.server.sql("CREATE DATABASE isolated")
+    url = shop.server.url(database="isolated")
+    shop.engine(url=url, insists=True)
+    run = partial(task.async_, insist_and_attempt, url, isolated=True)
+    assert inside(shop.leader(), lambda: task.await_(run(), 60)) == "cannot be fenced"
+
+
+def test_an_unlinked_process_another_server_and_a_follower_are_not_fenced(shop):
     url = shop.server.url()
     old, clerk = shop.leader(), gen_server.start(Clerk, None)
     shop.successor()
-    with ThreadPoolExecutor() as threads:
-        assert inside(old, lambda: threads.submit(attempt, url).result()) == "written"
+    me = self_pid()
+    inside(old, process.spawn, lambda: process.send(me, attempt(url)))
+    assert process.receive(str, timeout=60) == "written"
     assert inside(old, inside, clerk, attempt, url) == "written"
     assert inside(old, attempt, url) == "refused"
     assert not leads(old)

@@ -119,3 +119,24 @@ def test_an_old_snapshot_does_not_hide_that_the_lease_was_given_back(shop, monke
         inside(old, election.fence, connection)
     connection.commit()
     assert shop.invoices() == 0
+
+
+def test_a_block_that_would_commit_nothing_is_refused(shop):
+    connection = shop.connection()
+
+    def bill(fence_first):
+        if fence_first:
+            election.fence(connection)
+        with connection.transaction():
+            election.fence(connection)
+            connection.execute(INSERT)
+
+    leader = shop.leader()
+    with pytest.raises(BadArgument, match="only a savepoint"):
+        inside(leader, bill, True)
+    connection.rollback()
+    inside(leader, bill, False)
+    connection.execute("SELECT 1")
+    with connection.transaction():  # a later user of the connection may want a savepoint
+        pass
+    assert shop.invoices() == 1

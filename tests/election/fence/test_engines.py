@@ -1,5 +1,7 @@
 """The fence on engines of SQLAlchemy, with each driver."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from sqlalchemy import exc, text
 
@@ -9,9 +11,10 @@ from otpy.election._messages import CheckHolder
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, inside, leads, write
+from tests.helpers.waiting import until
 
 
-@pytest.fixture(params=["psycopg", "psycopg2", "psycopg_async", "asyncpg"])
+@pytest.fixture(params=["psycopg", "psycopg2", "psycopg_async", "asyncpg", "pg8000"])
 def driver(request):
     return request.param
 
@@ -93,11 +96,11 @@ def test_a_refused_commit_leaves_nothing_for_the_next_user_of_the_connection(sho
     assert shop.invoices() == 0
 
 
-def test_the_fence_may_come_late_and_twice(shop, driver):
-    engine = shop.engine(driver, is_fenced=False)
+def test_a_call_of_fence_may_come_late_and_twice(shop, driver):
+    engine = shop.engine(driver)
     with Session(shop.leader(), engine) as session:
         session.send(INSERT)
-        assert shop.marks() == 0
+        assert shop.marks() == 1
         election.fence(engine)
         election.fence(engine.execution_options(logging_token="copy"))
         session.send(INSERT)
@@ -140,10 +143,12 @@ def test_a_snapshot_from_before_the_term_is_refused(shop):
     "first",
     [
         ["SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"],
+        ["/* report */ SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"],
+        ["-- report\nSET LOCAL lock_timeout = 0", "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE;"],
         ["SAVEPOINT one", "SELECT 1", "ROLLBACK TO one"],
         ["SELECT 1", "COMMIT AND CHAIN"],
     ],
-    ids=lambda first: first[-1],
+    ids=lambda first: first[0][:9] + first[-1][:16],
 )
 def test_control_statements_work_and_lose_no_mark(shop, driver, first):
     engine = shop.engine(driver)
@@ -162,6 +167,7 @@ def test_a_statement_after_a_commit_in_sql_is_marked(shop, driver):
 
 
 def test_autocommit_keeps_its_meaning(shop, driver, caplog):
+    caplog.set_level("INFO")
     engine = shop.engine(driver, isolation_level="AUTOCOMMIT")
     with Session(shop.leader(), engine) as session:
         with pytest.raises(exc.DBAPIError, match="division by zero"):
@@ -173,7 +179,32 @@ def test_autocommit_keeps_its_meaning(shop, driver, caplog):
         shop.successor()
         with pytest.raises(LeaseLost):
             session.send("VACUUM invoice")
-    assert caplog.text.count("cannot run in a transaction") == 1
+    assert "VACUUM cannot run in a transaction" in caplog.text
+
+
+def test_a_procedure_that_commits_runs_after_a_check_of_the_lease(shop, driver):
+    body = f"BEGIN {INSERT}; COMMIT; END"
+    shop.server.sql(f"CREATE OR REPLACE PROCEDURE bill() LANGUAGE plpgsql AS '{body}'")
+    with Session(shop.leader(), shop.engine(driver, isolation_level="AUTOCOMMIT")) as session:
+        session.send("CALL bill()")
+        shop.successor()
+        with pytest.raises(LeaseLost):
+            session.send("CALL bill()")
+    assert shop.invoices() == 1
+
+
+@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE", "READ COMMITTED"])
+def test_a_leader_sees_what_was_committed_while_it_waited_for_a_table(shop, level):
+    engine, other = shop.engine(isolation_level=level), shop.connection()
+    other.execute(INSERT)
+    with Session(shop.leader(), engine) as session, ThreadPoolExecutor() as threads:
+        count = threads.submit(session.send, "LOCK invoice", "SELECT count(*) FROM invoice")
+        until(lambda: shop.server.sql("SELECT FROM pg_locks WHERE NOT granted"))
+        # Where the snapshot does not matter, a successor can end even this first statement.
+        assert shop.marks() == (level == "READ COMMITTED")
+        other.commit()
+        assert count.result(60) == 1
+        assert shop.marks() == 1
 
 
 def test_two_phases_are_refused_only_in_a_term(shop):

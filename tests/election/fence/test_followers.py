@@ -1,16 +1,17 @@
-"""A former leader that goes on writing gets one warning, and nothing is refused."""
+"""A former leader may write only in calls, casts and its last words."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 from sqlalchemy import text
 from sqlalchemy.util import greenlet_spawn
 
-from otpy import Global, NoReply, Stop, election, gen_server, process
+from otpy import NoReply, Stop, election, gen_server, process, self_pid, task
+from otpy.election import LeaseLost
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, AsyncJob, Job, inside, leads, write
-
-WARNING = "but goes on writing"
 
 
 class Poller(Job):
@@ -56,42 +57,47 @@ def replace(shop, old):
     assert not leads(old)
 
 
+def outcome(function, *args):
+    try:
+        function(*args)
+    except LeaseLost as error:
+        return "refused" if "no longer leads" in str(error) else error
+    return "done"
+
+
 def unasked(server, function, *args):
-    """Have a server run a function in ``handle_info``, and wait for that."""
-    process.send(server, lambda: function(*args))
-    leads(server)
+    """Have a server run a function in ``handle_info``, and return its outcome."""
+    me = self_pid()
+    process.send(server, lambda: process.send(me, [outcome(function, *args)]))
+    return process.receive(list, timeout=60)[0]
 
 
-def test_a_timer_that_outlives_its_term_gets_one_warning(shop, engine, caplog):
-    def poll():
-        write(engine)
-        process.send_after(old, poll, 0.01)
+def send(engine, statement):
+    with engine.begin() as connection:
+        connection.execute(text(statement))
 
+
+def test_a_timer_that_outlives_its_term_cannot_write(shop, engine):
     old = shop.leader()
-    unasked(old, write, engine)
-    assert WARNING not in caplog.text
+    assert unasked(old, write, engine) == "done"
     replace(shop, old)
-    unasked(old, poll)
-    eventually(lambda: shop.invoices() > 3, 60)
-    gen_server.stop(old)
-    assert caplog.text.count(WARNING) == 1
+    assert unasked(old, write, engine) == "refused"
+    assert shop.invoices() == 1
 
 
-def test_a_chain_that_began_in_the_term_gets_the_warning(shop, engine, caplog):
+def test_a_chain_that_began_in_the_term_cannot_write(shop, engine):
+    me = self_pid()
+
     def resign():
         election.resign()
-        return NoReply(continue_=lambda: write(engine))
+        return NoReply(continue_=lambda: process.send(me, outcome(write, engine)))
 
     gen_server.cast(shop.leader(), resign)
-    eventually(lambda: shop.invoices() == 1, 60)
-    assert caplog.text.count(WARNING) == 1
+    assert process.receive(str, timeout=60) == "refused"
+    assert shop.invoices() == 0
 
 
-def test_requests_reads_and_last_words_get_no_warning(shop, engine, caplog):
-    def read():
-        with engine.begin() as connection:
-            connection.execute(text("WITH one AS (SELECT * FROM invoice FOR UPDATE) SELECT 1"))
-
+def test_requests_reads_and_last_words_pass(shop, engine):
     old = shop.leader()
     inside(old, process.put, "last words", lambda: write(engine))
     election.resign(old)
@@ -99,50 +105,56 @@ def test_requests_reads_and_last_words_get_no_warning(shop, engine, caplog):
     assert shop.invoices() == 1
     replace(shop, old)
     inside(old, process.put, "last words", lambda: write(engine))
-    unasked(old, read)
+    assert unasked(old, send, engine, "SELECT * FROM invoice") == "done"
     inside(old, write, engine)
     gen_server.cast(old, lambda: write(engine))
     process.send(old, lambda: Stop("normal"))
     eventually(lambda: shop.invoices() == 4, 60)
-    assert WARNING not in caplog.text
 
 
-def test_a_process_that_has_never_led_or_leads_again_gets_no_warning(shop, engine, caplog):
-    shop.leader()
-    unasked(shop.candidate(), write, engine)
-    again = shop.leader(Global(shop.name))
+def test_a_process_that_has_never_led_or_leads_again_may_write(shop, engine):
+    again, follower = shop.leader(), shop.candidate()
+    assert unasked(follower, write, engine) == "done"
+    gen_server.stop(follower)
     election.resign(again)
+    assert not leads(again)
     eventually(lambda: leads(again), 60)
-    unasked(again, write, engine)
-    assert shop.invoices() == 2
-    assert WARNING not in caplog.text
+    assert unasked(again, write, engine) == "done"
 
 
-@pytest.mark.parametrize(
-    "statement",
-    [f"/* poll */ {INSERT}", "WITH due AS (SELECT 1)\nUPDATE invoice SET number = 2"],
-)
-def test_a_write_need_not_begin_with_its_keyword(shop, caplog, statement):
-    engine = shop.engine(isolation_level="AUTOCOMMIT")
+@pytest.mark.parametrize("level", ["AUTOCOMMIT", "READ COMMITTED"])
+def test_every_kind_of_write_is_refused(shop, level):
+    shop.server.sql(f"CREATE OR REPLACE FUNCTION add_one() RETURNS void LANGUAGE sql AS '{INSERT}'")
+    body = f"BEGIN COMMIT; {INSERT}; END"
+    shop.server.sql(f"CREATE OR REPLACE PROCEDURE add_later() LANGUAGE plpgsql AS '{body}'")
+    engine, old = shop.engine(isolation_level=level), shop.leader(job=Poller)
+    replace(shop, old)
+    write(engine)
+    statements = [f"/* poll */ {INSERT}", "SELECT add_one()", "TRUNCATE invoice"]
+    for statement in statements + ["CALL add_later()"] * (level == "AUTOCOMMIT"):
+        assert unasked(old, send, engine, statement) == "refused", statement
+    assert shop.invoices() == 1
 
-    def send():
-        with engine.connect() as connection:
-            connection.execute(text(statement))
+
+def test_another_database_is_left_alone(shop):
+    shop.server.sql("CREATE DATABASE of_follower")
+    engine = shop.engine(url=shop.server.url(database="of_follower"))
+    old = shop.leader(job=Poller)
+    replace(shop, old)
+    assert unasked(old, send, engine, "CREATE TABLE log AS SELECT 1") == "done"
+
+
+def test_the_helpers_of_a_former_leader_cannot_write_either(shop):
+    attempt = partial(outcome, write, shop.engine())
+    outcomes = []
+
+    def delegate():
+        outcomes.append(task.await_(task.async_(attempt), 60))
+        outcomes.append(process.await_coroutine(asyncio.to_thread(attempt)))
+        with ThreadPoolExecutor() as threads:
+            outcomes.append(threads.submit(attempt).result())
 
     old = shop.leader(job=Poller)
     replace(shop, old)
-    unasked(old, send)
-    assert WARNING in caplog.text
-
-
-def test_a_write_on_a_helper_thread_gets_the_warning(shop, caplog):
-    class Offloading(Job):
-        async def handle_info(self, engine, state):
-            await asyncio.to_thread(write, engine)
-
-    engine = shop.engine()
-    old = shop.leader(job=Offloading)
-    replace(shop, old)
-    process.send(old, engine)
-    eventually(lambda: shop.invoices() == 1, 60)
-    assert WARNING in caplog.text
+    assert unasked(old, delegate) == "done"
+    assert outcomes == ["refused"] * 3

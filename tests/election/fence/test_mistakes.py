@@ -1,4 +1,4 @@
-"""What cannot be fenced gets an error with its remedy, or a warning."""
+"""What cannot be fenced gets an error with its remedy, if the program insists on a fence."""
 
 import sqlite3
 from contextlib import closing
@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 
-from otpy import BadArgument, Global, StoreRefused, election, gen_server
+from otpy import BadArgument, Global, Reply, StoreRefused, election, gen_server, process, self_pid
 from otpy.election import Memory, MemoryServer
 from tests.election.fence.shop import Clerk, inside, leads, write
 from tests.helpers.servers.postgres import Server
@@ -28,24 +28,33 @@ def test_a_session_or_a_url_is_refused():
         assert "secret" not in str(refusal.value)
 
 
-def test_a_connection_that_is_fenced_once_at_import_gets_a_warning(caplog):
+def test_a_connection_that_is_fenced_once_at_import_is_refused():
     with closing(sqlite3.connect(":memory:")) as connection:
         election.fence(connection)
-        assert "first in each transaction" not in caplog.text
-        exec("election.fence(connection)", {"election": election, "connection": connection})
-        assert "first in each transaction" in caplog.text
+        with pytest.raises(BadArgument, match="first in each transaction"):
+            exec("election.fence(connection)", {"election": election, "connection": connection})
 
 
-def test_a_leader_of_another_kind_gets_one_warning(shop, caplog):
-    engine = shop.engine()
-    named = gen_server.start(Clerk, None, name=Global("named"))
-    for leader in (named, shop.leader(Memory("elected", MemoryServer(), ttl=300))):
-        inside(leader, write, engine)
-        inside(leader, write, engine)
-    gen_server.stop(named)
-    assert shop.invoices() == 4
-    for name in ("named", "elected"):
-        assert caplog.text.count(f"Elect it with election.in_database('{name}', URL)") == 1
+def test_a_leader_of_another_kind_is_refused_only_where_the_program_insists(shop):
+    leader = shop.leader(Memory("elected", MemoryServer(), ttl=300))
+    inside(leader, write, shop.engine())
+    with pytest.raises(StoreRefused, match=r"Elect it with election.in_database\('elected', URL"):
+        inside(leader, write, shop.engine(insists=True))
+    assert shop.invoices() == 1
+
+
+def test_a_global_server_without_a_lease_is_refused_in_its_ticks_only(shop):
+    me, engine = self_pid(), shop.engine(insists=True)
+
+    class Report(Clerk, name=Global("report"), every=3600):
+        def handle_tick(self, state):
+            process.send(me, self.handle_call(lambda: write(engine), None, state))
+
+    server = gen_server.start(Report, None)
+    assert "cannot be fenced" in repr(process.receive(Reply, timeout=60))
+    inside(server, write, engine)
+    gen_server.stop(server)
+    assert shop.invoices() == 1
 
 
 def test_another_database_is_refused_even_if_it_has_an_election_of_that_name(shop):
@@ -55,14 +64,14 @@ def test_another_database_is_refused_even_if_it_has_an_election_of_that_name(sho
     for prepare in (lambda: None, lambda: shop.leader(shop.election(other))):
         prepare()
         with pytest.raises(StoreRefused, match=r"another database.*'postgres'.*lease\.token"):
-            inside(leader, write, shop.engine(url=other))
+            inside(leader, write, shop.engine(url=other, insists=True))
     assert leads(leader)
 
 
 def test_a_replica_is_refused(shop):
     leader = shop.leader()
     with closing(Server(source=shop.server, settings=shop.server.settings)) as replica:
-        engine = shop.engine(url=replica.url())
+        engine = shop.engine(url=replica.url(), insists=True)
         with pytest.raises(StoreRefused, match="Fence only the primary"):
             inside(leader, write, engine)
 
@@ -70,7 +79,7 @@ def test_a_replica_is_refused(shop):
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "asyncpg"])
 def test_the_remedy_for_a_missing_right_works(shop, driver):
     shop.server.sql(f"CREATE ROLE {driver} LOGIN")
-    engine = shop.engine(driver, shop.server.url(driver))
+    engine = shop.engine(driver, shop.server.url(driver), insists=True)
     leader = shop.leader()
     with pytest.raises(StoreRefused) as refusal:
         inside(leader, write, engine)

@@ -14,7 +14,7 @@ from sqlalchemy import text
 
 from otpy import election, gen_server
 from otpy.testing import eventually
-from tests.election.fence.shop import INSERT, TTL, Job, inside, leads
+from tests.election.fence.shop import INSERT, TTL, Clerk, Job, inside, leads
 
 DRIVERS = ["psycopg", "psycopg2", "psycopg_async", "asyncpg"]
 STATEMENTS = (1, 5)  # the lengths of the transactions
@@ -56,11 +56,10 @@ class Relay(socketserver.ThreadingTCPServer):
             assert counts[-1] >= statements
         return counts
 
-    def added(self, write, fence):
-        """Return how many more round trips ``write`` takes after a call of ``fence``."""
-        plain = self.count(write)
-        fence()
-        return [*map(sub, self.count(write), plain)]
+    def added(self, write, job, stranger):
+        """Return how many more round trips ``write`` takes in a job than in another server."""
+        plain = self.count(partial(write, stranger))
+        return [*map(sub, self.count(partial(write, job)), plain)]
 
 
 @pytest.fixture
@@ -73,10 +72,10 @@ def relay(postgres):
         serving.join()
 
 
-def expected(is_in_term, has_autocommit=False):
+def expected(is_in_term, has_autocommit=False, added=2):
     if not is_in_term:
         return [0 for _ in STATEMENTS]
-    return [3 * statements if has_autocommit else 1 for statements in STATEMENTS]
+    return [added * statements if has_autocommit else 1 for statements in STATEMENTS]
 
 
 def leader_or_follower(shop, is_in_term):
@@ -97,66 +96,68 @@ in_and_outside_terms = pytest.mark.parametrize("is_in_term", [True, False], ids=
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "AUTOCOMMIT"])
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_the_round_trips_of_an_engine(relay, shop, driver, isolation, is_in_term):
-    engine = shop.engine(driver, relay.url, is_fenced=False, isolation_level=isolation)
-    write = partial(inside, leader_or_follower(shop, is_in_term), write_with_engine, engine)
-    added = relay.added(write, partial(election.fence, engine))
-    assert added == expected(is_in_term, isolation == "AUTOCOMMIT")
+    engine = shop.engine(driver, relay.url, isolation_level=isolation)
+
+    def write(job, statements):
+        inside(job, write_with_engine, engine, statements)
+
+    stranger = shop.stranger()
+    alone = relay.count(partial(write, stranger))
+    added = relay.added(write, leader_or_follower(shop, is_in_term), stranger)
+    assert added == expected(is_in_term, isolation == "AUTOCOMMIT", 3 if driver == "asyncpg" else 2)
+    assert relay.count(partial(write, stranger)) == alone
 
 
 @in_and_outside_terms
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
 def test_the_round_trips_of_a_plain_connection(relay, shop, driver, is_in_term):
     connection = shop.closing(pytest.importorskip(driver).connect(relay.url))
-    fenced = threading.Event()
 
     def write(statements):
-        if fenced.is_set():
-            election.fence(connection)
+        election.fence(connection)
         with connection.cursor() as cursor:
             for _ in range(statements):
                 cursor.execute(INSERT)
         connection.commit()
 
     job = leader_or_follower(shop, is_in_term)
-    assert relay.added(partial(inside, job, write), fenced.set) == expected(is_in_term)
+    added = relay.added(lambda job, count: inside(job, write, count), job, shop.stranger())
+    assert added == expected(is_in_term)
 
 
 def test_without_asyncpgs_caches_the_fence_costs_as_much_as_any_other_statement(relay, shop):
     """The driver then needs further round trips to prepare each statement."""
     uncached = {"statement_cache_size": 0, "prepared_statement_cache_size": 0}
-    engine = shop.engine("asyncpg", relay.url, is_fenced=False, connect_args=uncached)
-    write = partial(inside, shop.leader(), write_with_engine, engine)
-    with_one_more = relay.count(lambda statements: write(statements + 1))
-    election.fence(engine)
-    assert relay.count(write) == with_one_more
+    engine = shop.engine("asyncpg", relay.url, connect_args=uncached)
+    plain = partial(inside, shop.stranger(), write_with_engine, engine)
+    with_one_more = relay.count(lambda statements: plain(statements + 1))
+    assert relay.count(partial(inside, shop.leader(), write_with_engine, engine)) == with_one_more
 
 
 def start_django(port, url):
-    """Set Django up on a node, and return a leader and a follower. Their election is direct."""
+    """Set Django up on a node, and return a leader, a follower and another server."""
     import django
     from django.conf import settings
 
     database = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "PORT": port}
     database |= {"NAME": "postgres", "USER": "postgres", "CONN_MAX_AGE": None}
-    databases = {"default": database, "plain": dict(database)}
-    settings.configure(DATABASES=databases, INSTALLED_APPS=["otpy.django"])
+    settings.configure(DATABASES={"default": database}, INSTALLED_APPS=["otpy.django"])
     django.setup()
-    election.fence("default")
 
     class Billing(Job, election=election.in_database("django", url, TTL)):
         pass
 
     leader = gen_server.start(Billing, None)
     eventually(lambda: leads(leader), 30)
-    return leader, gen_server.start(Billing, None)
+    return leader, gen_server.start(Billing, None), gen_server.start(Clerk, None)
 
 
-def write_with_django(job, alias, has_autocommit, statements):
-    from django.db import connections, transaction
+def write_with_django(has_autocommit, job, statements):
+    from django.db import connection, transaction
 
     def write():
-        block = nullcontext() if has_autocommit else transaction.atomic(alias)
-        with block, connections[alias].cursor() as cursor:
+        block = nullcontext() if has_autocommit else transaction.atomic()
+        with block, connection.cursor() as cursor:
             for _ in range(statements):
                 cursor.execute(INSERT)
 
@@ -167,10 +168,7 @@ def test_the_round_trips_of_django(relay, shop, cluster):
     pytest.importorskip("django")
     nodes = cluster(1)  # Django's settings belong to a whole OS process
     call = partial(nodes.call, "a")
-    leader, follower = call(start_django, relay.port, shop.server.url())
+    leader, follower, stranger = call(start_django, relay.port, shop.server.url())
     for job, has_autocommit in product((leader, follower), (False, True)):
-        plain, fenced = (
-            relay.count(partial(call, write_with_django, job, alias, has_autocommit))
-            for alias in ("plain", "default")
-        )
-        assert [*map(sub, fenced, plain)] == expected(job == leader, has_autocommit)
+        added = relay.added(partial(call, write_with_django, has_autocommit), job, stranger)
+        assert added == expected(job == leader, has_autocommit)

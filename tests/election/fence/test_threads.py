@@ -1,0 +1,111 @@
+"""Jobs of executors and plain threads work for a term only as long as they serve its code."""
+
+import contextvars
+import queue
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+
+from otpy import election, gen_server, process
+from otpy.election import LeaseLost
+from otpy.testing import eventually
+from tests.election.fence.shop import Job, inside, leads, write
+from tests.helpers.waiting import until
+
+
+def attempt(engine):
+    try:
+        write(engine)
+    except LeaseLost:
+        return "refused"
+    return "written"
+
+
+class Green(Job, green=True):
+    pass
+
+
+def test_a_job_keeps_its_term_but_the_thread_of_the_pool_does_not(shop, caplog):
+    engine, old = shop.engine(), shop.leader()
+    may_go_on = threading.Event()
+    with ThreadPoolExecutor(1) as threads:
+        inside(old, threads.submit, may_go_on.wait, 60)
+        late = inside(old, threads.submit, contextvars.Context().run, write, engine)
+        of_request = threads.submit(attempt, engine)
+        shop.successor()
+        may_go_on.set()
+    assert isinstance(late.exception(), LeaseLost)
+    assert "the fence has refused a job of an executor" in caplog.text
+    assert of_request.result() == "written"
+
+
+def test_a_pools_thread_does_not_belong_to_the_callback_that_caused_its_start(shop):
+    engine, old = shop.engine(), shop.leader()
+    shop.successor()
+    has_started, is_done = threading.Event(), threading.Event()
+
+    def tick():
+        threads.submit(has_started.set)
+        is_done.wait(60)
+
+    with ThreadPoolExecutor(1) as threads, ThreadPoolExecutor() as callers:
+        callers.submit(inside, old, tick)
+        assert has_started.wait(60)
+        outcome = threads.submit(attempt, engine).result()
+        is_done.set()
+    assert outcome == "written"
+
+
+@pytest.mark.parametrize("end", [gen_server.stop, election.resign])
+def test_a_graceful_end_keeps_the_term_for_a_job(shop, end):
+    engine, old = shop.engine(), shop.leader()
+    new, may_write = shop.candidate(), threading.Event()
+
+    def bill():
+        may_write.wait(60)
+        write(engine)
+
+    with ThreadPoolExecutor() as threads:
+        job, lease = inside(old, threads.submit, bill), inside(old, election.lease)
+        threads.submit(end, old)
+        until(lambda: not lease.valid() or not process.alive(old))
+        assert not leads(new)
+        may_write.set()
+        job.result()
+    assert shop.invoices() == 1
+
+
+@pytest.mark.parametrize("job", [Job, Green])
+def test_a_thread_is_fenced_until_the_callback_that_started_it_returns(shop, job):
+    requests, outcomes = queue.Queue(), queue.Queue()
+
+    def serve():
+        for function in iter(requests.get, None):
+            outcomes.put(function())
+
+    def ask(function):
+        requests.put(function)
+        return outcomes.get(timeout=60)
+
+    def in_another_thread():
+        found = []
+        inner = threading.Thread(target=lambda: found.append(writer()))
+        inner.start()
+        inner.join()
+        return found[0]
+
+    def tick():
+        shared.start()
+        shop.expire()
+        return ask(writer), ask(in_another_thread)
+
+    writer = partial(attempt, shop.engine())
+    shared, leader = threading.Thread(target=serve), shop.leader(job=job)
+    assert inside(leader, process.blocking, tick) == ("refused", "refused")
+    eventually(lambda: not leads(leader))
+    assert ask(writer) == "written"
+    assert inside(leader, process.blocking, ask, writer) == "written"
+    requests.put(None)
+    shared.join()
