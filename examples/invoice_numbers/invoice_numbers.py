@@ -6,8 +6,8 @@ fence keeps it from committing then. Run this on each host:
 
     DATABASE_URL=postgresql+psycopg://... otpy run examples.invoice_numbers.invoice_numbers:children
 
-In development, the same program runs with ``sqlite:///books.db``. If your production database has no
-fence, see ``with_token.py``.
+In development, the same program runs with ``sqlite:///books.db``. If your production database has
+no fence, see ``with_token.py``.
 """
 
 import logging

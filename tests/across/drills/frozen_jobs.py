@@ -161,7 +161,7 @@ def global_server(job, plan):
 
 def elected_task(job, plan):
     return supervisor.child_spec(
-        (Task, partial(job, plan)), election=chosen(plan), restart="temporary"
+        (Task, partial(job, plan)), election=chosen(plan), restart="transient"
     )
 
 

@@ -185,7 +185,8 @@ def test_autocommit_keeps_its_meaning(shop, driver, caplog):
 def test_a_procedure_that_commits_runs_after_a_check_of_the_lease(shop, driver):
     body = f"BEGIN {INSERT}; COMMIT; END"
     shop.server.sql(f"CREATE OR REPLACE PROCEDURE bill() LANGUAGE plpgsql AS '{body}'")
-    with Session(shop.leader(), shop.engine(driver, isolation_level="AUTOCOMMIT")) as session:
+    engine = shop.engine(driver, isolation_level="AUTOCOMMIT")
+    with Session(shop.leader(), engine) as session:
         session.send("CALL bill()")
         shop.successor()
         with pytest.raises(LeaseLost):
@@ -199,7 +200,7 @@ def test_a_leader_sees_what_was_committed_while_it_waited_for_a_table(shop, leve
     other.execute(INSERT)
     with Session(shop.leader(), engine) as session, ThreadPoolExecutor() as threads:
         count = threads.submit(session.send, "LOCK invoice", "SELECT count(*) FROM invoice")
-        until(lambda: shop.server.sql("SELECT FROM pg_locks WHERE NOT granted"))
+        until(lambda: shop.server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
         # Where the snapshot does not matter, a successor can end even this first statement.
         assert shop.marks() == (level == "READ COMMITTED")
         other.commit()

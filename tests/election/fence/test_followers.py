@@ -68,7 +68,11 @@ def outcome(function, *args):
 def unasked(server, function, *args):
     """Have a server run a function in ``handle_info``, and return its outcome."""
     me = self_pid()
-    process.send(server, lambda: process.send(me, [outcome(function, *args)]))
+
+    def report():
+        process.send(me, [outcome(function, *args)])
+
+    process.send(server, report)
     return process.receive(list, timeout=60)[0]
 
 
@@ -88,9 +92,12 @@ def test_a_timer_that_outlives_its_term_cannot_write(shop, engine):
 def test_a_chain_that_began_in_the_term_cannot_write(shop, engine):
     me = self_pid()
 
+    def report():
+        process.send(me, outcome(write, engine))
+
     def resign():
         election.resign()
-        return NoReply(continue_=lambda: process.send(me, outcome(write, engine)))
+        return NoReply(continue_=report)
 
     gen_server.cast(shop.leader(), resign)
     assert process.receive(str, timeout=60) == "refused"

@@ -8,6 +8,7 @@ import pytest
 from tests.helpers import programs
 
 PROGRAM = Path(__file__).with_name("hooked.py")
+PATCHES = {"sentry": "sentry_sdk", "opentelemetry": "opentelemetry.instrumentation.threading"}
 
 
 @pytest.fixture
@@ -31,8 +32,8 @@ def test_a_library_that_a_job_imports_is_fenced(run, postgres):
     assert run(postgres.url(), "elect", "work") == "[[1], [1]]"
 
 
-@pytest.mark.parametrize("steps", ["sentry opentelemetry elect", "elect opentelemetry sentry"])
-def test_other_patches_of_threads_may_come_before_or_after(run, postgres, steps):
-    pytest.importorskip("sentry_sdk")
-    pytest.importorskip("opentelemetry.instrumentation.threading")
-    assert run(postgres.url(), *steps.split(), "work") == str([[1, "sentry", "opentelemetry"]] * 2)
+@pytest.mark.parametrize("steps", ["{} elect", "elect {}"])
+@pytest.mark.parametrize("library", PATCHES)
+def test_other_patches_of_threads_may_come_before_or_after(run, postgres, library, steps):
+    pytest.importorskip(PATCHES[library])
+    assert run(postgres.url(), *steps.format(library).split(), "work") == str([[1, library]] * 2)

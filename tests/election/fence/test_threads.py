@@ -10,6 +10,7 @@ import pytest
 
 from otpy import election, gen_server, process
 from otpy.election import LeaseLost
+from otpy.runtime._ending.origins import current_terms
 from otpy.testing import eventually
 from tests.election.fence.shop import Job, inside, leads, write
 from tests.helpers.waiting import until
@@ -68,9 +69,9 @@ def test_a_graceful_end_keeps_the_term_for_a_job(shop, end):
         write(engine)
 
     with ThreadPoolExecutor() as threads:
-        job, lease = inside(old, threads.submit, bill), inside(old, election.lease)
+        job, (term,) = inside(old, threads.submit, bill), inside(old, current_terms)
         threads.submit(end, old)
-        until(lambda: not lease.valid() or not process.alive(old))
+        until(lambda: term.is_over)
         assert not leads(new)
         may_write.set()
         job.result()
