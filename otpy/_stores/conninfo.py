@@ -16,7 +16,7 @@ from psycopg.conninfo import conninfo_to_dict
 from otpy._stores.host_options import has_bad_port, is_port, listed_hosts, split_port
 from otpy._stores.postgres import SCHEME
 from otpy._stores.route import Host, is_socket_path
-from otpy._stores.server_url import parsed
+from otpy._stores.server_url import BAD_PORT, parsed
 from otpy._system.users import home_folders
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
@@ -51,7 +51,6 @@ class Conninfo:
     text: str
     params: list[Params]
     hosts: list[Host]
-    has_bad_port: bool  # whether a ``host=`` in the URL has an invalid port
 
 
 class _Server(NamedTuple):
@@ -178,8 +177,8 @@ def _with_all_hosts(url: str, last: list[_Server]) -> list[_Server]:
     """Return the servers of every ``host=`` in a URL, given libpq's reading of the last one.
 
     The servers that libpq can reach by itself come first, because a URL that works with libpq must
-    keep its server. For the same reason, a further host without a valid port is skipped instead of
-    refused. The path of a socket may really end in ":5432", so it is tried in both readings.
+    keep its server. For the same reason, a further host whose port is not known is skipped instead
+    of refused. The path of a socket may really end in ":5432", so it is tried in both readings.
     """
     servers = [
         one for one in last if is_socket_path(one.host) or split_port(one.host) == (one.host, "")
@@ -215,6 +214,8 @@ def _parse(conninfo: str) -> Conninfo:
             given[name] = os.path.expanduser(path)
             if not os.path.isfile(given[name]):
                 raise BadArgument(f"{name}={path}: there is no such file")
+    if any(map(has_bad_port, listed_hosts(_query_values(conninfo, "host")))):
+        raise BadArgument(f"in a host=, {BAD_PORT}; write each host as in host=db1:5432")
     servers = _pop_servers(given)
     # With ``hostaddr``, a host is only a name for TLS and passwords, and selects no server.
     if _query_values(conninfo, "host") and not any(server.hostaddr for server in servers):
@@ -230,5 +231,4 @@ def _parse(conninfo: str) -> Conninfo:
         for server in servers
     ]
     hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
-    written = listed_hosts(_query_values(conninfo, "host"))
-    return Conninfo(conninfo, params, hosts, any(map(has_bad_port, written)))
+    return Conninfo(conninfo, params, hosts)

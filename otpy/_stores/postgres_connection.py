@@ -31,9 +31,6 @@ from otpy._stores.postgres_query import Query
 from otpy._stores.postgres_query import Row as Row
 from otpy._stores.route import is_socket_path
 from otpy._system import clocks
-from otpy.runtime._current import current_or_none
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
 from otpy.terms.values import INFINITE
@@ -46,11 +43,6 @@ from otpy.terms.values import INFINITE
 
 T = TypeVar("T")
 
-LOG = logger("otpy.node")
-BAD_PORT = (
-    "A URL of PostgreSQL has a host= whose port is not a number from 1 to 65535, so otpy cannot "
-    "use that host, even after a failover. Write each host as in host=db1:5432"
-)
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
 LONG_BYTES = 16_384  # from this length on, bytes are sent as base64
 IDLE = pq.TransactionStatus.IDLE
@@ -296,8 +288,6 @@ class Database(Dialer[Conninfo, Connection]):
         return None
 
     def _log_in(self, address: str, until: float) -> Connection:
-        if self.url.has_bad_port and (me := current_or_none()) is not None:
-            warn_once(me.node, "bad_database_port", BAD_PORT, LOG)
         params = without_denied_certificate(self.url.params[self.index])
         if address and not is_socket_path(address):
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords

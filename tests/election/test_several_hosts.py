@@ -142,19 +142,14 @@ def test_a_host_that_is_down_is_skipped(node, servers, store, kind, base):
 
 
 @pytest.mark.parametrize("host", ["a", "a:1", "a:", "::1", "[::1]", "[::1]:1", "/run/a:b"])
-def test_a_correct_host_draws_no_warning(host):
-    assert not conninfo_of(f"postgresql:///shop?host={host}&host=b").has_bad_port
+def test_a_correct_host_is_accepted(host):
+    assert ("b", 5432) in conninfo_of(f"postgresql:///shop?host={host}&host=b").hosts
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1:5432x", "127.0.0.1:543210", "[::1]:5432/shop"])
-def test_a_mistyped_port_is_reported_once_while_postgres_works(
-    node, database_servers, caplog, host
-):
-    port = database_servers("postgres").port
-    url = f"postgresql://postgres@:{port}/postgres?host={host}&host=127.0.0.1"
-    for _ in range(2):
-        assert election.leader(Postgres("mistyped port", url), PATIENT) is None
-    eventually(lambda: caplog.text.count("whose port is not a number") == 1)
+def test_a_mistyped_port_is_refused_although_another_host_is_right(host):
+    with pytest.raises(BadArgument, match="the port is not a number.*host=db1:5432"):
+        Postgres("mistyped port", f"postgresql://postgres@/postgres?host={host}&host=127.0.0.1")
 
 
 class Order(GenServer):
