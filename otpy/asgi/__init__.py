@@ -15,6 +15,7 @@ For another ASGI framework, wrap the application in ``Lifespan``. Without a web 
 """
 
 import asyncio
+import os
 import signal
 import sys
 import threading
@@ -49,7 +50,7 @@ from otpy.aio import _run, receive, supervisor
 from otpy.asgi._layers import InnerLayer, is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
-from otpy.distribution._listing import STOP_ASKED, cluster_options
+from otpy.distribution._listing import CLUSTER_VARIABLE, STOP_ASKED, cluster_options
 from otpy.inspection.overview import why_gave_up
 from otpy.runtime._current import TASK_PROCESS, current_in_task
 from otpy.runtime._default import check_node, default_or_none, set_default_node
@@ -212,7 +213,7 @@ class _Tree:
         else:
             near = _node_here() if near is None else near
             node = Node() if near is None else near
-            if near is None and cluster_options({}):
+            if near is None and CLUSTER_VARIABLE in os.environ and cluster_options({}):
                 LOG.warning(
                     "OTPY_CLUSTER is set, but this tree is in no cluster; to join it, write "
                     'asgi.lifespan(children, node="web")'

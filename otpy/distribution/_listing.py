@@ -70,6 +70,12 @@ def cluster_options(
     cluster = given.get("cluster")
     if cluster is None:
         cluster = environment.get(CLUSTER_VARIABLE)
+        if cluster is None and trimmed(environment.get(NAME_VARIABLE, "")):
+            raise BadArgument(
+                f"{NAME_VARIABLE} is set, but it has no effect without {CLUSTER_VARIABLE}. Set "
+                "that too, or unset the name. To keep two applications on one host apart, give "
+                "each its own OTPY_COOKIE"
+            )
         if cluster is None or cluster == NO_CLUSTER_IN_TESTS:
             return {}
         if not trimmed(cluster):

@@ -127,7 +127,7 @@ class Drill:
         if isinstance(options.get("cluster"), str):
             self._env[CLUSTER_VARIABLE] = options.pop("cluster")
         # Validate the setting now, so that the error is raised here and not in a process manager.
-        cluster_options({}, self._env)
+        cluster_options({"cluster": options.get("cluster")}, self._env)
         if store is None and any("{store}" in value for value in self._env.values()):
             raise BadArgument("env has {store}, but there is no store=")
         if store is not None and options.get("network") == "netns":
