@@ -21,6 +21,7 @@ from otpy._joining.meeting import Meeting
 from otpy._joining.roster import KEPT_TIME, Apart, Roster, Row, proof_of
 from otpy._joining.table import NodeTable, patiently
 from otpy._system import clocks
+from otpy.distribution._causes import misleading_name
 from otpy.distribution._listing import KEY_REFUSED
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.cookie import signing_key
@@ -32,7 +33,7 @@ from otpy.runtime._role import Role
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.scheduler import start_thread
-from otpy.terms.errors import StoreError
+from otpy.terms.errors import NodeError, StoreError
 from otpy.terms.pid import Creation
 from otpy.terms.texts import text_of
 
@@ -145,6 +146,8 @@ class TableListing:
         missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]
         if late and not (self.mesh.hidden or self.mesh.releases.conflict):
+            if why := misleading_name(self.mesh.host, [row.host for row in late]):
+                raise NodeError(f"{self._me.name} cannot join {late[0].name}, because {why}")
             LOG.warning("the start goes on after %g s: %s", seconds, self._apart_text(late))
         self.is_starting = False
 

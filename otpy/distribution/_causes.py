@@ -115,6 +115,23 @@ def _own_loopback(me: Listener) -> str | None:
     return None
 
 
+def misleading_name(host: str, peer_hosts: list[str]) -> str | None:
+    """Return the cause if a node listens on loopback by accident, and a peer has another host."""
+    if _parsed(host) is not None or host == "localhost" or not _is_loopback(host):
+        return None
+    if all(map(_is_loopback, peer_hosts)):
+        return None
+    return (
+        f"its host name {host} resolves to a loopback address, which other machines cannot reach. "
+        "Correct that in /etc/hosts, or give this node its machine's address in the network with "
+        "--host, OTPY_HOST or host="
+    )
+
+
+def _is_loopback(host: str) -> bool:
+    return (address := _resolved(host)) is not None and address.is_loopback
+
+
 def _is_wrongly_loopback(host: str, address: Address | None) -> bool:
     """Return whether a name other than localhost or this machine's own resolves to loopback."""
     is_name = _parsed(host) is None and host not in ("localhost", socket.gethostname())
