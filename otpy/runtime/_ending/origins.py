@@ -7,6 +7,7 @@ A term ends its members, but more code than that does a leader's work:
 | the holder, or a member | ``Process.term`` |
 | their asyncio tasks, ``asyncio.to_thread`` and ``process.blocking`` | the variable ``ORIGIN`` |
 | a process that such code links, or that the holder links too late | ``Process.started_in`` |
+| a tick under a ``Global`` name | ``Process.tick_term``, or ``ORIGIN`` if it is async |
 | the OS process of isolated code | its parent, which answers ``with_terms`` |
 | a job of an executor, or a thread, in a program with a fence | a ``Loan`` (``loans.py``) |
 """
@@ -133,5 +134,5 @@ def current_origin() -> Origin | None:
         # a pid to code that may be working for another process.
         if proc is not None and (proc.fn is not None or proc.server is not None):
             is_own = origin is not None and origin.proc is proc and proc is not THREAD.proc
-            return origin if is_own else Origin(proc)
+            return origin if is_own else Origin(proc, proc.tick_term)
     return None if THREADS_INHERIT and is_plain_thread() else origin

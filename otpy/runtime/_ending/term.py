@@ -73,6 +73,7 @@ class Term:
     is_elected = False  # True for the term of a ``Leader``, or of a child with ``election=``
     is_leadership = False  # the same, but False for the term of ``election.once``
     fence: Any = None  # how a database can keep this term's code from committing after its end
+    leases_ticks = False  # True for a name under which servers tick in elected terms
 
     def __init__(self, holder: Process, name: Any, is_leased: bool = False) -> None:
         self.holder = holder
