@@ -10,6 +10,7 @@ from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
 from otpy.behaviours._methods import MethodCall, Methods, call_method, cast_method
 from otpy.behaviours._singleton.holders import allowance_of
+from otpy.behaviours._singleton.ticks import lease_for
 from otpy.behaviours._ticker import Ticker, stall_time
 from otpy.behaviours.results import (
     UNSET,
@@ -109,6 +110,8 @@ class Loop(BehaviourLoop):
             self.begin_ticks()
 
     def run_terminate(self, reason: Any) -> Any:
+        if self.ticker is not None:
+            self.ticker.leave_term()
         return self.completed(self.module.terminate(reason, self.state))
 
     def init_done(self, result: InitResult[Any]) -> Any:
@@ -138,13 +141,14 @@ class Loop(BehaviourLoop):
     def begin_ticks(self) -> None:
         """Begin to call ``handle_tick``, if the class has ``every=``."""
         if self.module._otpy_every is not None and self.ticker is None:
-            self.ticker = Ticker(self.proc)
+            self.ticker = Ticker(self.proc, lease_for(self))
 
     def tick(self, ticker: Ticker) -> Any:
         """Call ``handle_tick``, unless a term has expired; set the timer when it has returned."""
         if not may_work(self.proc):
             return self.next_tick(ticker)
-        ticker.begin(self.module._otpy_every)
+        if not ticker.begin(self.module._otpy_every):
+            return None
         rest = self._run(lambda _, state: self.module.handle_tick(state), None, ticker)
         return self.next_tick(ticker) if rest is None else self._ticked(rest, ticker)
 

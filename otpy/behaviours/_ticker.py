@@ -3,8 +3,10 @@
 from typing import Any, Final, NamedTuple
 
 from otpy.behaviours._loop import OwnItem
+from otpy.behaviours._singleton.ticks import TickLease
+from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._watch.stalls import STALL_TIME
-from otpy.runtime.process_state import Process
+from otpy.runtime.process_state import Process, is_task
 from otpy.terms.backoff import FIRST_PAUSE, Backoff
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
@@ -89,11 +91,12 @@ def missing_tick(cls: type) -> str:
 class Ticker(OwnItem):
     """The ticks of one server, or of one term of a leader. It is its own timer's message."""
 
-    __slots__ = ("due", "is_running", "proc", "returned")
+    __slots__ = ("due", "is_running", "lease", "proc", "returned")
     callback = "handle_tick"
 
-    def __init__(self, proc: Process) -> None:
+    def __init__(self, proc: Process, lease: TickLease | None) -> None:
         self.proc = proc
+        self.lease = lease  # the lease in the cluster's database that each tick needs
         self.due = proc.node.clock.now()
         self.is_running = False  # True during a tick
         self.returned = 0  # the number of ticks that have completed without an exception
@@ -102,14 +105,34 @@ class Ticker(OwnItem):
     def __repr__(self) -> str:
         return "tick"
 
-    def begin(self, interval: float) -> None:
-        """Note that a tick begins."""
+    def begin(self, interval: float) -> bool:
+        """Note that a tick begins. Return False if it must wait for its lease."""
+        proc = self.proc
+        if self.lease is not None:
+            if (term := self.lease.term_for(self)) is None:
+                return False
+            ORIGIN.set(Origin(proc, term))
+            # The asyncio tasks that a call has started run during a tick, but do not belong to it.
+            proc.tick_term = None if is_task(proc) else term
         self.is_running = True
-        self.proc.node.own(UnfinishedTicks).add(self.proc, Tick(interval, self.returned))
+        proc.node.own(UnfinishedTicks).add(proc, Tick(interval, self.returned))
+        return True
+
+    def resume(self) -> None:
+        """Deliver the tick that has waited for its lease. Any thread may call this."""
+        self.due = self.proc.node.clock.now()
+        self.proc.node.delivery.put_message(self.proc.pid, self)
+
+    def leave_term(self) -> None:
+        """Keep the server's next callbacks out of the term of the latest tick."""
+        if self.lease is not None:
+            self.proc.tick_term = None
+            ORIGIN.set(Origin(self.proc))
 
     def arm(self, interval: float) -> None:
         """Set the timer to the first tick that lies in the future."""
         node = self.proc.node
+        self.leave_term()
         if self.is_running:
             self.returned += 1
         self.is_running = False

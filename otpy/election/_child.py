@@ -14,6 +14,7 @@ from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours._singleton.claims import Claim
 from otpy.behaviours._singleton.handover import decline
+from otpy.behaviours._singleton.ticks import check_interval
 from otpy.behaviours._supervision import children as _children
 from otpy.behaviours._supervision.dropped_casts import DroppedCasts
 from otpy.behaviours._ticker import UnfinishedTicks
@@ -29,7 +30,7 @@ from otpy.runtime._current import current
 from otpy.runtime.counts import Dropped
 from otpy.runtime.process_state import From, behaviour_of
 from otpy.runtime.traces import TRACING
-from otpy.terms.errors import BadChildSpec
+from otpy.terms.errors import BadArgument, BadChildSpec
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
@@ -62,6 +63,11 @@ def check_child(spec: ElectedSpec) -> None:
             "a child with election= starts again in each term, so it cannot be temporary; to run a "
             "function at the start, use election.once",
         )
+    try:
+        for module in spec.code:
+            check_interval(module)
+    except BadArgument as error:
+        raise BadChildSpec(("bad_combination", ["election", "every"]), str(error)) from None
     for module in spec.code if isinstance(election, Global) else ():
         (name,) = getattr(module, "_otpy_name", (None,))
         if isinstance(name, Global) and same(name.name, election.name):

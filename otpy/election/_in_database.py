@@ -108,13 +108,18 @@ def in_database(
     if isinstance(direct, str):
         # An empty string counts as None, because libpq would connect to its default database.
         direct = unquoted(direct) or None
-    made: Replaceable
-    if is_function(url):
-        made = Database(name, url, os.getcwd(), ttl, direct, schema)
-    else:
-        vendor, address = database_at(plain_url(url), os.getcwd(), "in_database: url")
-        made = _election_in(vendor, address, name, ttl, direct, schema)
+    made = election_at(name, url, os.getcwd(), ttl, direct, schema)
     return Spread(name, made) if check_spread("in_database", name, spread) else made
+
+
+def election_at(
+    name: str, url: Any, folder: str, ttl: Seconds, direct: Url | None, schema: str | None
+) -> "Replaceable":
+    """Return the election at a URL. A relative path of SQLite starts at ``folder``."""
+    if is_function(url):
+        return Database(name, url, folder, ttl, direct, schema)
+    vendor, address = database_at(plain_url(url), folder, "in_database: url")
+    return _election_in(vendor, address, name, ttl, direct, schema)
 
 
 def _election_in(

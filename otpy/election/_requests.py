@@ -1,7 +1,7 @@
 """The processes that talk to a store.
 
 The *requester* makes the requests of one elector, and the *watcher* waits until the holder may have
-changed. ``look_up`` runs in a third. The connections of each close when it ends.
+changed. ``ask_once`` runs in a third. The connections of each close when it ends.
 
 Each begins on a thread of its own, because even to make a store may block. But a store or watch on
 shared connections waits only for messages. Its process hands it to the elector, which goes on with
@@ -11,8 +11,9 @@ The elector gives a request up by killing the requester, before it makes the nex
 requester's thread may run on, but it calls no further method of the store.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from otpy import process
 from otpy.election._machine import FOREVER
@@ -28,8 +29,9 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown, text_of
 
+T = TypeVar("T")
 LOG = logger("otpy.election")
-LOOKUP_GRACE = 1.0  # seconds for which ``look_up`` waits for a store that ignores its timeout
+LOOKUP_GRACE = 1.0  # seconds for which ``ask_once`` waits for a store that ignores its timeout
 LONGEST_LOOKUP = 86_400.0  # seconds; sockets take no infinite timeout
 PAUSES = Doubling(0.05, 1.0)  # seconds that the watcher waits when changes follow each other
 WATCH_LEASES = 12  # ttls of one wait of the watcher, which costs a request in some stores
@@ -139,16 +141,21 @@ def watch(
 
 def look_up(election: StoreElection, timeout: float) -> Holder | None:
     """Return the holder, and leave no connection open. Raises what ``Store.holder`` does."""
+    if election.is_local:
+        me = current()
+        return election.store(pid_to_stored(me.pid), me.node.clock.boottime).holder(timeout)
+    return ask_once(election, _holder, min(timeout, LONGEST_LOOKUP))
+
+
+def ask_once(election: StoreElection, use: Callable[[Any, float], T], timeout: float) -> T:
+    """Return ``use(store, timeout)``, and leave no connection open. Raises ``StoreError``."""
     me = current()
     candidate, now = pid_to_stored(me.pid), me.node.clock.boottime
-    if election.is_local:
-        return election.store(candidate, now).holder(timeout)
-    timeout = min(timeout, LONGEST_LOOKUP)
-    outcome: list[Holder | Exception | None] = []
+    outcome: list[T | Exception] = []
 
     def ask() -> None:
         try:
-            outcome.append(_holder(election.store(candidate, now), timeout))
+            outcome.append(use(election.store(candidate, now), timeout))
         except Exception as error:  # noqa: BLE001 - the caller raises it
             outcome.append(error)
 

@@ -7,7 +7,8 @@ These rules make it safe:
 - Each statement is a transaction, so a client that falls silent holds no lock on a row.
 - A token is greater than the one in the row, than any that the candidate has seen, and at least
   the server's time. So tokens grow when the data is lost, too.
-- If a candidate misses a row that it has seen, nobody is elected for one ttl.
+- If a candidate misses a row that it has seen, nobody is elected for one ttl, unless it is of the
+  kind that a release deletes.
 - A statement sees the time at which it began, and a later renewal may overtake it while it waits
   for a lock. So taking or renewing a term only ever moves its end forward. After the clock was set
   back, another statement moves the end back, unless the row has changed since it was read.
@@ -55,7 +56,7 @@ SCHEMA: Final = """CREATE TABLE IF NOT EXISTS otpy_elections (
     token BIGINT NOT NULL,
     `until` BIGINT NOT NULL
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC COMMENT = 'otpy elections 1'"""
-RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ..."
+RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_elections TO ..."
 ADVICE = f"Its owner must run:\n{SCHEMA};\n{RIGHTS};"
 INSPECT: Final = """SELECT table_comment FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = 'otpy_elections'"""
@@ -73,7 +74,7 @@ FOR UPDATE /*!80001 NOWAIT */ /*M!100300 NOWAIT */"""
 # The end moves by at least a microsecond, so that ``SHORTEN`` notices every renewal.
 NEXT_END: Final = f"GREATEST(`until` + 1, {NOW} + %(ttl)s)"
 TAKE: Final = f"""{UNLESS_LOCKED};
-INSERT INTO otpy_elections VALUES (%(name)s, '', 0, IF(%(token)s, {NOW} + %(ttl)s, 0))
+INSERT INTO otpy_elections VALUES (%(name)s, '', 0, IF(%(is_lost)s, {NOW} + %(ttl)s, 0))
 ON DUPLICATE KEY UPDATE name = name;
 UPDATE otpy_elections SET
     candidate = %(candidate)s,
@@ -96,6 +97,10 @@ UPDATE otpy_elections SET `until` = {NOW} + %(ttl)s
 WHERE name = %(name)s AND token = %(token)s AND `until` = %(seen_end)s"""
 RELEASE: Final = f"""{UNLESS_LOCKED};
 UPDATE otpy_elections SET `until` = 0 WHERE name = %(name)s AND token = %(token)s"""
+DELETE: Final = f"""{UNLESS_LOCKED};
+DELETE FROM otpy_elections WHERE name = %(name)s AND token = %(token)s"""
+ABANDONED: Final = f"""SELECT name, token FROM otpy_elections
+WHERE LEFT(name, LENGTH(%(prefix)s)) = %(prefix)s AND `until` < {NOW} - %(ttl)s"""
 
 
 @dataclass(frozen=True, repr=False)
@@ -162,8 +167,14 @@ class MySQLStore(TableStore["Primary"]):
         self._is_checked = False
 
     def release(self, session: int, timeout: float) -> None:
-        run = partial(self._run_unless_missing, statements=RELEASE, token=session)
-        self.client.ask(run, clocks.monotonic() + timeout)
+        statements = DELETE if self.deletes_row else RELEASE
+        self._give_back(statements, self.name, session, clocks.monotonic() + timeout)
+
+    def purge(self, prefix: str, timeout: float) -> None:
+        # One statement for all rows would lock the rows of running terms between them.
+        until = clocks.monotonic() + timeout
+        for name, token in self.ask(ABANDONED, until, prefix=prefix)[0].rows:
+            self._give_back(DELETE, name.decode(), token, until)
 
     def holder(self, timeout: float) -> Holder | None:
         row = self.own_row(clocks.monotonic() + timeout)
@@ -184,12 +195,22 @@ class MySQLStore(TableStore["Primary"]):
         """Return the result of each statement."""
         return self.client.ask(partial(self._run, statements=statements, **values), until)
 
+    def _give_back(self, statements: str, name: str, token: int, until: float) -> None:
+        run = partial(self._run_unless_missing, statements=statements, name=name, token=token)
+        try:
+            self.client.ask(run, until)
+        except StoreError as error:
+            if code_of(error) in NO_RIGHT:
+                raise StoreRefused(f"{error}. {ADVICE}") from None
+            raise
+
     def _take(self, until: float) -> Acquired[int] | Taken[int]:
         try:
             if not self._is_checked:
                 self._check(until)
             sent = self.now()
-            *_, taken, found = self.ask(TAKE, until, token=self.seen)
+            is_lost = self.seen > 0 and not self.deletes_row  # if the row turns out to be missing
+            *_, taken, found = self.ask(TAKE, until, token=self.seen, is_lost=is_lost)
         except StoreError as error:
             self._is_checked = self._is_checked and code_of(error) != NO_TABLE
             if code_of(error) in NO_RIGHT:

@@ -99,6 +99,7 @@ from typing import Any, Literal
 from otpy import gen_server, process
 from otpy.behaviours._supervision.stop_limits import await_ends
 from otpy.distribution.codec import encode, function_text
+from otpy.global_ import _kinship
 from otpy.global_._lease import (
     LEASE_TIME,
     NO_TOKEN,
@@ -126,11 +127,11 @@ from otpy.global_._machines.names import (
 )
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.global_._server import SERVER, NameServer, server_of
+from otpy.inspection.answers import Subjects
 from otpy.inspection.names import item
 from otpy.runtime import nodes
 from otpy.runtime._current import check_may_wait, current, current_or_none
 from otpy.runtime._default import check_node
-from otpy.runtime._mistakes import may_warn, warn_once
 from otpy.runtime._role import note_global_name
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
@@ -206,6 +207,7 @@ class _GlobalNames:
         self.names = Names(node.name, many_names=many_names, is_dead=self.dead)
         self.since: dict[Pid, float] = {}  # when processes of this node got their names
         self.deaths = DeadPids(lambda pid: pid in self.names.named)
+        node.own(Subjects).questions[_kinship.QUESTION] = _kinship.class_names
 
     def leased(self, quorum: tuple[str, ...] | int) -> LeasedNames:
         """Return the service for names with this quorum."""
@@ -223,8 +225,7 @@ class _GlobalNames:
         A holder that this node knows to be dead does not count. A leased name is refused.
         """
         encode(name, "name")
-        self._check_mesh(name)
-        note_global_name(self.node, name)
+        note_global_name(self.node)
         if self.leases.whereis(name) is not None:
             return False
         dead = self._dead_holders(name)
@@ -251,8 +252,7 @@ class _GlobalNames:
 
     def register_or_monitor(self, name: Any, pid: Pid, ref: Ref) -> bool:
         """Register the name or, if another process holds it, monitor it, atomically."""
-        self._check_mesh(name)
-        note_global_name(self.node, name)
+        note_global_name(self.node)
         if self.leases.whereis(name) is not None:
             self.monitor_name(name, pid, ref)
             return False
@@ -261,15 +261,9 @@ class _GlobalNames:
         done, _ = gen_server.call(server_of(self.node), request, timeout=None)
         return bool(done)
 
-    def _check_mesh(self, name: Any) -> None:
-        """Warn once if this node has no mesh, because no other program can see its names then."""
-        node = self.node
-        if node.router is None and may_warn(node, "global_name_without_cluster", subject=""):
-            text = (
-                f"{node.name} is connected to no other program, so each program may have a "
-                f'{shown(name)} of its own: start the node with start_node("NAME@HOST")'
-            )
-            warn_once(node, "global_name_without_cluster", text, LOG, subject="")
+    def why_stranger(self, name: Any, pid: Pid, holder: Pid) -> str | None:
+        """Return why ``pid`` must not wait for a holder that does another job, or None."""
+        return _kinship.why_stranger(self.node, name, pid, holder)
 
     def unregister_name(self, name: Any) -> None:
         """Release the name on all nodes."""

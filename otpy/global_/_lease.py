@@ -193,7 +193,7 @@ class LeasedNames:
         if not self.leases.node.is_here(pid):
             raise BadArgument(f"{pid!r} cannot hold a lease of {here}; expected a process of it")
         encode_released(name, "name")  # the form of the files of leases
-        note_global_name(self.leases.node, name)
+        note_global_name(self.leases.node)
         request = ("register", name, pid, self.quorum, ref)
         return bool(self.leases.ask(here, request))
 

@@ -2,14 +2,8 @@
 
 from typing import TYPE_CHECKING, Any
 
-from otpy.runtime._mistakes import may_warn, warn_once
-from otpy.runtime.logger import logger
-from otpy.terms.texts import shown
-
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
-
-LOG = logger("otpy.global")
 
 
 class Role:
@@ -21,6 +15,7 @@ class Role:
         # missing connection matters from then on.
         self.is_service = False
         self.is_apart = False  # True if the node was started with ``cluster="none"``
+        self.is_test = False  # True for the node of a test, which has no other copies
         # The URL of ``cluster=``, or its function, if that leads to PostgreSQL or MySQL.
         self.database: Any = None
         self.cluster_name = ""  # the name of the cluster in that database
@@ -28,14 +23,11 @@ class Role:
         self.has_user_code = True
 
 
-def note_global_name(node: "Node", name: Any) -> None:
+def note_global_name(node: "Node") -> None:
     """Record that a process of the node competes for a global name."""
-    role = node.own(Role)
-    role.is_service = True
-    if role.is_apart and may_warn(node, "global_name_on_every_host", subject := shown(name)):
-        text = (
-            f"{node.name}: with OTPY_CLUSTER=none the name Global({subject}) is known only on this "
-            "host, so its process runs on every host. To run it once, hold an election in your "
-            'database, as in election=election.in_database("NAME", url)'
-        )
-        warn_once(node, "global_name_on_every_host", text, LOG, subject=subject)
+    node.own(Role).is_service = True
+
+
+def lacks_database(node: "Node") -> bool:
+    """Return whether the node's latest attempt to renew its row in ``otpy_nodes`` has failed."""
+    return ("cluster_table", "otpy_nodes") in node.problems.open

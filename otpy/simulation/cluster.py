@@ -14,6 +14,7 @@ from typing import Any, assert_never
 from msgspec.structs import replace
 
 from otpy import process
+from otpy._joining.setting import database_of, has_table
 from otpy.cluster.options import NAMES, NodeOptions, PerNode, for_each_node
 from otpy.cluster.start import start_global_names
 from otpy.distribution._listing import is_none
@@ -23,6 +24,7 @@ from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.ra._worker import Folders
 from otpy.runtime._current import THREAD
+from otpy.runtime._role import Role
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.node import Node
 from otpy.simulation.disk import Disk, DiskFolder, Holder
@@ -98,8 +100,8 @@ class ClusterSimulation(Simulation):
     ``state_dir``. A simulation has no sockets and no real time. So ``cookie``, ``directory``,
     ``sync_nodes_timeout``, ``green_limit``, ``watchdog`` and ``switch_interval`` have no effect,
     and ``discovery``, ``network`` and ``beam`` must be None. The database of ``cluster`` is never
-    contacted; with ``cluster="none"`` each node is a host that reaches no other. Raises
-    ``BadArgument``.
+    contacted, so the leases of ticks are held in memory. With ``cluster="none"`` each node is a
+    host that reaches no other. Raises ``BadArgument``.
 
     The data folder of ``ra`` is simulated too. A write takes virtual time, the folder survives a
     crash of its node, and a crash during a write leaves all of that write or nothing.
@@ -167,6 +169,9 @@ class ClusterSimulation(Simulation):
         if is_none(options.cluster):
             others = [other for other in self.names if other != name]
             options = replace(options, is_apart=True, refused=others)
+        elif options.cluster is not None and has_table(options.cluster):
+            role = node.own(Role)  # elections in that database are held in memory
+            role.database, role.cluster_name = database_of(options.cluster), options.cluster_name
         node.orphan_grace = options.orphan_grace
         self.meshes[name] = open_mesh(node, MeshOptions.checked(options, name))
         path = options.state_dir

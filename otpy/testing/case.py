@@ -28,6 +28,7 @@ from otpy.runtime._current import (
     sync_code,
 )
 from otpy.runtime._default import set_default_node
+from otpy.runtime._role import Role
 from otpy.runtime._wakeups import WakeupLock
 from otpy.runtime.node import Node
 from otpy.runtime.ports import Owner
@@ -158,6 +159,7 @@ def _start_node(options: dict[str, Any] | None) -> Node:
     name, grace = "test@127.0.0.1", 1.0
     if options is None:
         node = Node(name, orphan_grace=grace).start()
+        node.own(Role).is_test = True
         global_.start(node)
         return node
     from otpy.cluster.start import start_node  # most tests need no mesh

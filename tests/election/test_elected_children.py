@@ -281,13 +281,13 @@ def test_a_start_that_fails_after_its_term_is_logged(sim, store, caplog):
     assert tree in sim.nodes[A].procs
 
 
-def test_two_children_with_one_election_are_warned_of(sim, store, caplog):
+def test_two_children_with_one_election_are_refused(sim, store, caplog):
     begin(sim, A, child_spec(Doer, election=store))
     sim.call(A, process.exit, candidate(sim, A), "kill")
     sim.let_pass(1)
     assert "the same election" not in caplog.text
-    sim.call(A, supervisor.start_child, "tree", child_spec(GenServer, election=store))
-    assert "have the same election 'job'" in caplog.text
+    with pytest.raises(StartError, match="have the same election 'job'"):
+        sim.call(A, supervisor.start_child, "tree", child_spec(GenServer, election=store))
 
 
 def test_a_dict_under_a_dynamic_supervisor_gets_its_extra_arguments(node):

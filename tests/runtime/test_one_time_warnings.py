@@ -1,6 +1,5 @@
 """Each kind of one-time warning has a name and a limit of its own."""
 
-from otpy import GenServer, gen_server, global_
 from otpy.runtime._current import current
 from otpy.runtime._mistakes import LAST_OF_KIND, MAX_WARNINGS, warn_once
 from otpy.testing import Simulation
@@ -25,11 +24,3 @@ def test_a_warning_has_its_name_but_is_not_among_the_captured_reports(node, capt
     [record] = capture_reports.records
     assert record.otpy_report == {"label": "warning", "kind": "slow_saves"}
     assert capture_reports.reports == []
-
-
-def test_a_node_without_a_mesh_warns_only_of_its_first_global_name(node, caplog):
-    global_.register_name("first", gen_server.start_link(GenServer, None))
-    global_.register_name("second", gen_server.start_link(GenServer, None))
-    [record] = caplog.records
-    assert "each program may have a 'first' of its own" in record.getMessage()
-    assert record.otpy_report["kind"] == "global_name_without_cluster"

@@ -13,11 +13,11 @@ from collections.abc import Callable, Hashable
 from typing import Any
 
 from otpy.behaviours._singleton.holders import above
-from otpy.runtime._mistakes import warn_once
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process, behaviour_of
 from otpy.runtime.reports import stands_for_another
 from otpy.terms.pid import Pid
+from otpy.terms.texts import unredacted
 
 MIN_KEPT_CLAIMS = 1_000  # the number of claims at which the claims of dead processes are pruned
 
@@ -67,14 +67,20 @@ def _is_requested(proc: Process) -> bool:
     return False
 
 
+def name_key(registry: Hashable, name: Any) -> Hashable:
+    """Return the key of the claims to a name. The registry of global names is "global"."""
+    return registry, unredacted(name)
+
+
 class Claim:
     """A process's claim to a cluster-wide name or an election, made when the process starts.
 
     All claims to the same name or election have the same ``key``. ``subject`` describes the name or
-    election in the log. ``code`` is the name of the class that the process runs.
+    election in the log. ``code`` is the name of the class that the process runs. If other code on
+    this node has the same claim, ``conflict`` says why the process must not start.
     """
 
-    __slots__ = ("code", "is_exempt", "key", "node", "pid")
+    __slots__ = ("code", "conflict", "is_exempt", "key", "node", "pid")
 
     def __init__(self, proc: Process, key: Hashable, subject: str, code: str) -> None:
         self.node = proc.node
@@ -84,7 +90,7 @@ class Claim:
         claims = self.node.own(Claims)
         succeeds_leader = claims.take_place_of_leader(self)
         self.is_exempt = is_leaving(proc) and (succeeds_leader or _is_requested(proc))
-        claims.add(self, subject)
+        self.conflict = claims.add(self, subject)
 
     @property
     def is_alive(self) -> bool:
@@ -120,6 +126,7 @@ class Claims:
         # The claims that have won. A dead leader's claim stays here, so that its restart can be
         # recognised.
         self.leaders: dict[Hashable, Claim] = {}
+        self.given_up: set[Hashable] = set()  # the names that a restart leaves to other nodes
         self._prune_at = MIN_KEPT_CLAIMS
 
     def take_place_of_leader(self, claim: Claim) -> bool:
@@ -130,8 +137,8 @@ class Claims:
         self.leaders.pop(claim.key, None)
         return True
 
-    def add(self, claim: Claim, subject: str) -> None:
-        """Record a claim, and warn if a different class claims the same name or election."""
+    def add(self, claim: Claim, subject: str) -> str | None:
+        """Record a claim. Return an error's text if other code claims the same name or election."""
         if len(self.oldest) >= self._prune_at:
             self._prune()
         rival = self.oldest.setdefault(claim.key, claim)
@@ -139,13 +146,11 @@ class Claims:
             self.oldest[claim.key] = claim
         elif rival.code != claim.code:
             first, second = sorted((rival.code, claim.code))
-            warn_once(
-                claim.node,
-                "shared_singleton_name",
-                f"{first} and {second} have the same {subject}, so only one of them runs in the "
-                "cluster, and the other waits for as long as it does. If both should run, give "
-                "each its own name",
+            return (
+                f"{first} and {second} have the same {subject}, so only one of them would ever "
+                "run. Give each its own name"
             )
+        return None
 
     def _prune(self) -> None:
         for claims in (self.oldest, self.leaders):

@@ -38,7 +38,15 @@ TERMINATE_TIME = 1.0  # seconds
 class NameTerm(Term):
     """The term of a behaviour under the name that it was started with."""
 
-    __slots__ = ("given", "hands_over", "latest_lease", "loss", "service", "stands_by")
+    __slots__ = (
+        "given",
+        "hands_over",
+        "latest_lease",
+        "leases_ticks",
+        "loss",
+        "service",
+        "stands_by",
+    )
 
     def __init__(self, loop: "BehaviourLoop", standby: "Standby") -> None:
         has_quorum = isinstance(loop.name, Global) and loop.name.quorum is not None
@@ -46,6 +54,7 @@ class NameTerm(Term):
         self.given = loop.name
         self.service = standby.service
         self.stands_by = standby.allowed
+        self.leases_ticks = standby.leases_ticks
         self.hands_over = loop.module._otpy_sees_messages()
         self.loss: System | None = None  # the request to stop, while the name is lost
         self.latest_lease: Any = None

@@ -5,21 +5,26 @@ becomes a standby: it has a pid and is linked, but runs ``init`` only after it g
 
 A standby takes over at once from a holder that crashed. After a graceful end it first waits for the
 ``takeover_pause`` of its node, because the standby's own stop may be on its way as well. In a tree
-that drains or stops it does not take over at all: see ``claims.py``.
+that drains or stops it does not take over at all: see ``claims.py``. If its ticks need the
+cluster's database and its node has lost that, it lets the other standbys try first.
 
 A name in a registry that spans nodes is usually one of many, and whoever starts its process expects
 "already_started". So such a child waits only in a restart, where that failure would end its
 supervisor. The registry notifies nobody, so this standby polls.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from otpy import process
-from otpy.behaviours._singleton.claims import Claim, Claims
+from otpy.behaviours._singleton.claims import Claim, Claims, name_key
 from otpy.behaviours._singleton.departure import Departures
 from otpy.behaviours._singleton.handover import decline
 from otpy.behaviours._singleton.holders import is_cluster_wide
 from otpy.behaviours._singleton.name_term import NameTerm
+from otpy.behaviours._singleton.ticks import database_refusal, may_need_lease
+from otpy.runtime._current import current
+from otpy.runtime._role import lacks_database
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.names import not_distributed
@@ -34,7 +39,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name
 from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
-from otpy.terms.texts import shown, unredacted
+from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
@@ -42,6 +47,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.supervisor")
 PAUSES = Doubling(0.01, 1.0)  # seconds between repeated tries to get a free name
+GIVE_WAY_TIME = 1.0  # seconds for which a node without its database leaves a free name to others
 MUST_START = "$must_start"  # a key in the dictionary of a supervisor that needs this child
 
 
@@ -56,9 +62,11 @@ class Standby:
         "claim",
         "has_predecessor",
         "key",
+        "leases_ticks",
         "pid",
         "polls",
         "ref",
+        "refusal",
         "restart",
         "service",
         "watch",
@@ -74,6 +82,8 @@ class Standby:
         self.polls = False  # True if the process must poll, because the service has no monitors
         self.watch: Ref | None = None  # the monitor of the name's holder, while the process polls
         self.has_predecessor = False  # True once another process is known to have held the name
+        self.leases_ticks = False  # True if ticks under the name need the cluster's database
+        self.refusal: str | None = None  # why the process must not start
         self._last: Pid | None = None
         self._pause = 0.0
         self._not_before = float("-inf")
@@ -81,7 +91,7 @@ class Standby:
 
     def pause(self, free: NameFree, seconds: float) -> bool:
         """Return whether to wait for ``seconds`` before the first try to get this free name."""
-        if not seconds or self._paused_for == free.ref or not is_shutdown(free.reason):
+        if not seconds or self._paused_for == free.ref:
             return False
         self._paused_for = free.ref
         return True
@@ -128,6 +138,19 @@ class Standby:
             self._last = found
         return self._last
 
+    def register_at_start(self) -> bool:
+        """Do as ``register``, but set ``refusal`` if this process could never do its work."""
+        if self.leases_ticks and (refusal := database_refusal()) is not None:
+            self.refusal = refusal
+            return False
+        if self.register():
+            return True
+        names = current().node.name_services.get("global")
+        is_global = self.claim is not None and self.claim.key == name_key("global", self.key)
+        if names is not None and is_global and self.allowed and (holder := self.holder):
+            self.refusal = names.why_stranger(self.key, self.pid, holder)
+        return False
+
     def register(self) -> bool:
         """Register the name; return whether that succeeded.
 
@@ -170,21 +193,39 @@ def begin(loop: "BehaviourLoop") -> Any:
         loop.proc.node.own(Departures).hook(loop.proc.node)
     if standby.is_in_cluster or standby.polls:
         standby.claim = _claim(loop, service, key)
-    if standby.must_decline:
+        standby.refusal = standby.claim.conflict if standby.allowed else None
+    standby.leases_ticks = may_need_lease(loop)
+    if standby.refusal is not None or standby.must_decline:
+        return _begun(loop, standby, False)
+    if standby.leases_ticks and standby.allowed and _has_given_up(loop, key):
+        _try_later(loop, NameFree(standby.ref, key, None), GIVE_WAY_TIME)
         return _begun(loop, standby, False)
     if is_task(loop.proc) and getattr(service, "waits", True):
         return _begin_async(loop, loop.proc, standby)
-    return _begun(loop, standby, standby.register())
+    return _begun(loop, standby, standby.register_at_start())
+
+
+def _has_given_up(loop: "BehaviourLoop", name: Any) -> bool:
+    """Return whether this is the restart of a holder that has passed its name on."""
+    given_up, key = loop.proc.node.own(Claims).given_up, name_key("global", name)
+    found = key in given_up
+    given_up.discard(key)
+    return found
+
+
+def _try_later(loop: "BehaviourLoop", free: NameFree, seconds: float) -> None:
+    node = loop.proc.node
+    node.timers.arm(node.clock.now() + seconds, node.new_ref(), loop.proc.pid, free)
 
 
 def _claim(loop: "BehaviourLoop", service: Any, key: Any) -> Claim:
     registry = "global" if isinstance(loop.name, Global) else id(service)
     code = class_name(class_of(loop.proc))
-    return Claim(loop.proc, (registry, unredacted(key)), f"name {shown(key)}", code)
+    return Claim(loop.proc, name_key(registry, key), f"name {shown(key)}", code)
 
 
 async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
-    await _finished(_begun(loop, standby, await _register_async(proc, standby)))
+    await _finished(_begun(loop, standby, await _register_async(proc, standby.register_at_start)))
 
 
 def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
@@ -192,6 +233,8 @@ def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
         if standby.is_in_cluster:
             LOG.info("%r leads: it has the name %r", loop.proc.pid, standby.key)
         return _lead(loop, standby)
+    if standby.refusal is not None:
+        loop.quit(NORMAL, ("name_refused", standby.refusal))
     holder = standby.holder
     if not standby.allowed:
         nobody = getattr(standby.service, "when_nobody", None) if holder is None else None
@@ -215,11 +258,11 @@ def _poll_later(loop: "BehaviourLoop", standby: Standby) -> None:
         loop.proc.put(NameFree(standby.ref, standby.key, None))
 
 
-async def _register_async(proc: "TaskProcess", standby: Standby) -> bool:
+async def _register_async(proc: "TaskProcess", register: Callable[[], bool]) -> bool:
     """Register in a separate process, because a name service blocks and a task must not."""
     from otpy.runtime.tasks import run_sync
 
-    return await run_sync(offload, proc, as_own_process(proc.node, standby.register))
+    return await run_sync(offload, proc, as_own_process(proc.node, register))
 
 
 async def _finished(result: Any) -> None:
@@ -251,9 +294,11 @@ def handle(loop: "BehaviourLoop", item: Any) -> Any:
 def _free(loop: "BehaviourLoop", standby: Standby, free: NameFree) -> Any:
     node = loop.proc.node
     now = node.clock.now()
-    pause = node.own(Claims).takeover_pause
+    pause = node.own(Claims).takeover_pause if is_shutdown(free.reason) else 0.0
+    if standby.leases_ticks and lacks_database(node):
+        pause += GIVE_WAY_TIME
     if standby.pause(free, pause):
-        node.timers.arm(now + pause, node.new_ref(), loop.proc.pid, free)
+        _try_later(loop, free, pause)
         return None
     due = standby.due(now)
     if due > now:
@@ -291,7 +336,7 @@ def _decline(loop: "BehaviourLoop", standby: Standby) -> None:
 
 
 async def _try_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
-    await _finished(_tried(loop, standby, await _register_async(proc, standby)))
+    await _finished(_tried(loop, standby, await _register_async(proc, standby.register)))
 
 
 def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:

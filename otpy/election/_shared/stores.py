@@ -59,6 +59,7 @@ class TableStore(SharedStore[L], RowStore):
     """A store whose keys are the rows of an SQL table."""
 
     has_asked = False  # whether the server has accepted a request for the row
+    deletes_row = False  # whether a release deletes the row, so that a missing row is no lost data
 
     def _acquire(self, until: float) -> Acquired[int] | Taken[int]:
         # A follower only reads, which many can do in one statement. But its first request is a
@@ -92,6 +93,10 @@ class TableStore(SharedStore[L], RowStore):
     def locked(self) -> Locked:
         """Return the error for a statement that has skipped the election's row."""
         return Locked("another transaction keeps the election's row in otpy_elections locked")
+
+    @abstractmethod
+    def purge(self, prefix: str, timeout: float) -> None:
+        """Delete the rows that begin with ``prefix`` and have been free for a ``ttl``."""
 
     @abstractmethod
     def _take(self, until: float) -> Acquired[int] | Taken[int]:

@@ -98,8 +98,6 @@ def test_with_none_an_election_and_a_shared_ledger_do_their_work_once(database, 
     for service in services:
         assert service.host.request("GET", "/problemz", OPS_PORT) == (200, "ok\n")
         assert job_starts(service) == 1
-        (warning,) = re.findall(".*runs on every host.*", service.log)
-        assert "Global('job')" in warning
 
     (leader,) = until(lambda: [one for one in services if "the elected child starts" in one.log])
     (standby,) = [one for one in services if one is not leader]

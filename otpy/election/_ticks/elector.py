@@ -1,0 +1,144 @@
+"""The elector for the ticks under one term of a ``Global`` name.
+
+It serves the holder of the name, so it gives the lease back when the holder's code and all members
+of its term have stopped. It sends the holder no messages, and begins and ends the lease's terms by
+itself. So calls never wait for the database, and a long tick does not hold up an election.
+"""
+
+from contextlib import suppress
+
+from otpy import process
+from otpy.behaviours._singleton.name_term import NameTerm
+from otpy.behaviours._ticker import Ticker
+from otpy.election._elector import ElectedTerm, Elections, Elector, Leads, Options
+from otpy.election._messages import Surrendered, TermRecord, Why
+from otpy.election._reports import LOG
+from otpy.election._shared.pool import Locked
+from otpy.election._ticks.giving_way import give_way
+from otpy.election._ticks.store import election_of
+from otpy.election.store import TTL, Fence
+from otpy.global_._base_lease import Lease
+from otpy.runtime._current import current
+from otpy.runtime.problems import Problem
+from otpy.runtime.spawning import launch
+from otpy.terms.errors import StoreRefused
+from otpy.terms.pid import Pid
+from otpy.terms.plain import name_text
+from otpy.terms.secrets import redacted
+from otpy.terms.texts import shown
+
+TAKEOVER_TIME = TTL + 1  # seconds for which a tick may wait for the lease of a killed holder
+
+
+def lease_of(term: NameTerm) -> "TickElector":
+    """Return the elector of a name's term, and start it for the first server that ticks."""
+    elections = term.holder.node.own(Elections)
+    with elections.starting:  # the servers below a supervisor may start at the same time
+        elector = elections.electors.get(term.holder.pid)
+        if not isinstance(elector, TickElector):
+            elector = TickElector(term)
+            elector.start()
+        return elector
+
+
+class TickTerm(ElectedTerm):
+    """A term of the lease. It has no members, because linked processes belong to the name."""
+
+    __slots__ = ()
+    advice = (
+        "A server with a Global name ticks under a lease of 5 seconds in the cluster's database. "
+        "If a long call in your tick holds the GIL, make the class a Leader with a longer lease, "
+        'as in election=election.in_database("NAME", url, ttl=60)'
+    )
+
+    def _watch_leftovers(self) -> None:
+        """Report no threads, because the server that has started them lives on."""
+        self.holder.node.threads_beside.pop(self, None)
+
+
+class TickElector(Elector):
+    """Holds the lease, and resumes the ticks that wait for it."""
+
+    def __init__(self, name_term: NameTerm) -> None:
+        holder = name_term.holder
+        super().__init__(holder.pid, Options(election_of(holder.node, name_term.name)), None)
+        self.name_term = name_term
+        self.term: TickTerm | None = None  # the latest one
+        self.waiting: dict[Ticker, None] = {}
+        self.is_locked = False  # whether the latest failure was due to a lock
+        self.giving_way: Pid | None = None
+        subject = redacted(str(name_text(name_term.name)))
+        self.problem = Problem(self.node, LOG, "waiting_tick", subject, owner=holder.pid)
+
+    # These methods run in a server's process.
+
+    def term_for(self, ticker: Ticker) -> TickTerm | None:
+        """Return the term for a tick. If there is none, ``ticker.resume`` will be called."""
+        term = self.term
+        if term is not None and term.is_valid():
+            return term
+        self.problem.report(
+            f"{self.node.name}: a tick of {self._shown()} waits for its lease in the cluster's "
+            "database. Either this node cannot use the database, or a node to which it has no "
+            "connection holds the lease",
+            after=0.0 if self.silent else TAKEOVER_TIME,
+        )
+        self.waiting[ticker] = None
+        if self.term is not term:  # a term has begun meanwhile
+            self._resume(ticker)
+        return None
+
+    def _shown(self) -> str:
+        return shown(self.name_term.given)
+
+    def _resume(self, ticker: Ticker) -> None:
+        """Resume a waiting tick, unless the other process has been faster."""
+        self.problem.clear(f"{self.node.name} has the lease of {self._shown()}, and ticks")
+        with suppress(KeyError):
+            del self.waiting[ticker]
+            ticker.resume()
+
+    # These methods run in the elector's process.
+
+    def run(self) -> None:
+        try:
+            super().run()
+        finally:
+            if self.term is not None:
+                self._close(self.term)
+
+    def finish_start(self, refusal: StoreRefused | None) -> None:
+        """Do nothing, because the server does not wait for the first answer."""
+
+    def begin_term(self, term: TermRecord, lease: Lease, fence: Fence) -> None:
+        won = Leads(self.pid, lease, term, fence=fence)
+        begun = TickTerm(self.name_term.holder, self.name_term.given, won, is_leadership=True)
+        begun.has_begun = True
+        self.term = begun
+        self.reports.elected(term)
+        for ticker in self.waiting.copy():
+            self._resume(ticker)
+
+    def end_term(self, term: TermRecord, why: Why) -> None:
+        assert self.term is not None
+        self._close(self.term)
+        self.reports.ended(term, why)
+        process.send(self.pid, Surrendered())
+
+    def _close(self, term: TickTerm) -> None:
+        term.close()
+        term.is_released = True
+
+    def held_term(self) -> TickTerm | None:
+        return self.term
+
+    def failed(self, error: Exception, is_problem: bool) -> None:
+        super().failed(error, is_problem)
+        self.is_locked = isinstance(error, Locked)  # another node would meet the same lock
+        may_begin = self.name_term.stands_by and self.giving_way not in self.node.procs
+        if may_begin and self._is_cut_off():
+            args = self.name_term, self._is_cut_off
+            self.giving_way = launch(current(), "kernel", give_way, args)[0].pid
+
+    def _is_cut_off(self) -> bool:
+        return self.silent and not self.is_locked

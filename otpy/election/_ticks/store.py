@@ -1,0 +1,95 @@
+"""The election for the ticks under a ``Global`` name, in the cluster's database.
+
+A program may use any number of names over time, so a row is deleted when its lease is given back.
+Tokens do not depend on the row: PostgreSQL draws them from a sequence, and MySQL from its clock.
+"""
+
+import hashlib
+from collections.abc import Hashable
+from dataclasses import dataclass, replace
+from typing import Any
+
+from otpy.election._in_database import election_at
+from otpy.election._shared.stores import TableStore
+from otpy.election.store import TTL, Acquired, Holder, Lost, Now, Store, StoreElection, Taken
+from otpy.runtime._role import Role
+from otpy.runtime.node import Node
+from otpy.terms._doubling import Doubling
+
+PREFIX = "otpy ticks "  # of the names of these rows
+LONGEST_TEXT = 200  # characters of a row's name; a longer name ends with a digest
+# Seconds between two reads of a row that another candidate holds. A candidate waits only in a
+# takeover or a split, which does not justify a connection that listens for notices.
+PAUSES = Doubling(0.01, 0.25)
+
+
+def election_of(node: Node, name: Any) -> "TickElection":
+    """Return the election for a global name. All releases must compute the same row."""
+    role = node.own(Role)
+    text = f"{PREFIX}{name!a}" + (f" in {role.cluster_name!a}" if role.cluster_name else "")
+    if len(text) > LONGEST_TEXT:
+        text = f"{text[:LONGEST_TEXT]} {hashlib.sha256(text.encode()).hexdigest()}"
+    # The URL does not lead to SQLite, so no folder is needed.
+    return TickElection(text, election_at(text, role.database, "", TTL, None, None))
+
+
+@dataclass(frozen=True, repr=False)
+class TickElection(StoreElection):
+    """An election whose row lasts only as long as its term."""
+
+    election: StoreElection
+
+    @property
+    def seconds(self) -> float:
+        return self.election.seconds
+
+    @property
+    def _otpy_kind(self) -> str:
+        return self.election._otpy_kind
+
+    @property
+    def _otpy_address(self) -> Hashable:
+        return self.election._otpy_address
+
+    def store(self, candidate: str, now: Now) -> "TickStore":
+        return TickStore(self.election.store(candidate, now))
+
+    def watch(self, candidate: str, now: Now) -> None:
+        return None
+
+
+class TickStore(Store[int]):
+    """The requests of one candidate, which polls while another one holds the row."""
+
+    _otpy_needs_thread = False
+
+    def __init__(self, store: Store[int]) -> None:
+        self.store = store
+        self.pause = 0.0
+        if isinstance(store, TableStore):  # a simulation has no table
+            store.deletes_row = True
+
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
+        answer = self.store.acquire(session, timeout)
+        if type(answer) is not Taken:
+            self.pause = 0.0
+            return answer
+        self.pause = PAUSES.after(self.pause)
+        return replace(answer, again=min(answer.again, self.pause))
+
+    def renew(self, session: int, timeout: float) -> float | Lost:
+        return self.store.renew(session, timeout)
+
+    def release(self, session: int, timeout: float) -> None:
+        self.store.release(session, timeout)
+
+    def holder(self, timeout: float) -> Holder | None:
+        return self.store.holder(timeout)
+
+    def server_count(self) -> int:
+        return self.store.server_count()
+
+    def purge(self, timeout: float) -> None:
+        """Delete the rows of all names whose holders have vanished."""
+        if isinstance(self.store, TableStore):
+            self.store.purge(PREFIX, timeout)
