@@ -180,9 +180,7 @@ def _lost(term: Term, consequence: str) -> LeaseLost:
     return LeaseLost(
         f"this leader's term in {shown(term.name)} is over, {consequence}. This is expected "
         "after a freeze or an outage, and needs no action unless it keeps happening. In that case, "
-        "the job may be starving the renewals of its own lease. If a long call holds the GIL, "
-        "raise the election's ttl=. If the job takes all connections of a pooler, give the "
-        "election the database's own URL as its url, because renewals do not use direct="
+        f"the job may be starving the renewals of its own lease. {term.advice}"
     )
 
 
