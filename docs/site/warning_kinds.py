@@ -223,30 +223,6 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="Run the `GRANT` that the message names.",
     ),
-    "global_name_on_every_host": Kind(
-        loggers=("otpy.global",),
-        quote="is known only on this host, so its process runs on every host",
-        cause=(
-            "With `OTPY_CLUSTER=none`, a `Global` name is known only on its own host, so each host "
-            "runs a process with that name."
-        ),
-        remedy=(
-            "To run the process only once, hold an election in your database with "
-            "`election.in_database`. If you have only one host, you can silence the warning."
-        ),
-    ),
-    "global_name_without_cluster": Kind(
-        loggers=("otpy.global",),
-        quote="is connected to no other program",
-        cause=(
-            "A process has taken a `Global` name on a node that cannot connect to other nodes, so "
-            "each running program may have a process with that name."
-        ),
-        remedy=(
-            'Start the node with a name, as in `start_node("NAME@HOST")`. If you run only one '
-            "program, you can silence the warning."
-        ),
-    ),
     "refused_election_notices": Kind(
         loggers=("otpy.election",),
         quote="a key that is given back is noticed only when its time is up",
@@ -271,14 +247,6 @@ WARNINGS: dict[str, Kind] = {
             "`pg_current_wal_lsn`. Otherwise do not rely on tokens being unique across a failover."
         ),
     ),
-    "shared_singleton_name": Kind(
-        loggers=("otpy.gen_server",),
-        quote="so only one of them runs in the cluster",
-        cause=(
-            "Two different classes have the same global name or the same election, so one of them "
-            "waits for as long as the other runs."
-        ),
-        remedy="If both should run, give each its own name.",
     ),
     "unsafe_election_database": Kind(
         loggers=("otpy.election",),
@@ -371,15 +339,6 @@ WARNINGS: dict[str, Kind] = {
         remedy="Change the setting as the message says.",
     ),
     # Databases, web servers and metrics.
-    "bad_database_port": Kind(
-        loggers=("otpy.node",),
-        quote="has a host= whose port is not a number from 1 to 65535",
-        cause=(
-            "A PostgreSQL URL lists a host with an invalid port, so otpy cannot use that host, "
-            "even after a failover."
-        ),
-        remedy="Write each host as in `host=db1:5432`.",
-    ),
     "collector_without_node": Kind(
         loggers=("otpy.metrics",),
         quote="metrics.collector() finds no node",
