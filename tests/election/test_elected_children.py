@@ -15,6 +15,7 @@ from otpy import (
     NotRegistered,
     Ok,
     Reply,
+    StartError,
     StoreError,
     Supervisor,
     Task,

@@ -5,7 +5,19 @@ from contextlib import closing
 import pytest
 from sqlalchemy import make_url
 
-from otpy import GenServer, MySQL, Ok, Postgres, Redis, Reply, cron, election, horde, start_node
+from otpy import (
+    BadArgument,
+    GenServer,
+    MySQL,
+    Ok,
+    Postgres,
+    Redis,
+    Reply,
+    cron,
+    election,
+    horde,
+    start_node,
+)
 from otpy._stores.address import plain_url
 from otpy._stores.conninfo import SEVERAL, conninfo_of
 from otpy._stores.mysql import mysql_url
@@ -148,7 +160,7 @@ def test_a_correct_host_is_accepted(host):
 
 @pytest.mark.parametrize("host", ["127.0.0.1:5432x", "127.0.0.1:543210", "[::1]:5432/shop"])
 def test_a_mistyped_port_is_refused_although_another_host_is_right(host):
-    with pytest.raises(BadArgument, match="the port is not a number.*host=db1:5432"):
+    with pytest.raises(BadArgument, match=r"the port is not a number.*host=db1:5432"):
         Postgres("mistyped port", f"postgresql://postgres@/postgres?host={host}&host=127.0.0.1")
 
 

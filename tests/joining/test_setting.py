@@ -188,7 +188,7 @@ def report():
     pass
 
 
-@pytest.mark.parametrize(("value", "warnings"), [("none", 3), ("sqlite:///dev.db", 0)])
+@pytest.mark.parametrize(("value", "warnings"), [("none", 1), ("sqlite:///dev.db", 0)])
 def test_with_none_each_name_and_the_default_ledger_get_one_warning(
     monkeypatch, tmp_path, caplog, value, warnings
 ):

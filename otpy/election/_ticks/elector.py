@@ -6,6 +6,7 @@ itself. So calls never wait for the database, and a long tick does not hold up a
 """
 
 from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 from otpy import process
 from otpy.behaviours._singleton.name_term import NameTerm
@@ -26,6 +27,9 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
 
 TAKEOVER_TIME = TTL + 1  # seconds for which a tick may wait for the lease of a killed holder
 
@@ -50,6 +54,11 @@ class TickTerm(ElectedTerm):
         "If a long call in your tick holds the GIL, make the class a Leader with a longer lease, "
         'as in election=election.in_database("NAME", url, ttl=60)'
     )
+
+    def add_job(self, future: "Future[Any]") -> None:
+        """Let the name's term wait for a job, because the lease is renewed until that term ends."""
+        assert self.outer is not None
+        self.outer.add_job(future)
 
     def _watch_leftovers(self) -> None:
         """Report no threads, because the server that has started them lives on."""

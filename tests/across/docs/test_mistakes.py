@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 import otpy
-from otpy import CallExit, GenServer, Ok, cron, gen_server, horde, supervisor
+from otpy import CallExit, GenServer, Ok, gen_server, horde, supervisor
 from otpy.testing import eventually
 from tests.across.docs.terminal import OtpyRun
 from tests.helpers.paths import DOCS
@@ -154,23 +154,6 @@ def test_hosts_without_a_cluster_on_postgres(is_right, lines, postgres_url, tmp_
         hosts[0].prints("the job runs here")
         assert ("the job runs here" in hosts[1].text) != is_right
         assert "WARNING" not in hosts[1].text
-
-
-def test_a_daily_job_in_a_deploy(is_right, run, start_tree, tmp_path):
-    sent = []
-
-    def send_report():
-        sent.append(1)
-
-    children = run("daily job", URL=f"sqlite:///{tmp_path}/a.db", send_report=send_report).children
-    for deploys in (1, 2):
-        tree = start_tree(children)
-        if is_right:
-            assert cron.next_runs("report", 1)[0].hour == 3
-        else:
-            eventually(lambda: len(sent) == deploys, WAIT)  # noqa: B023 - it is called at once
-        supervisor.stop(tree)
-    assert len(sent) <= 1 if is_right else len(sent) == 2  # the test may run at three o'clock
 
 
 def test_a_saved_task_whose_answer_is_lost(

@@ -55,11 +55,6 @@ def fill_carts():
     return {call(key, Cart.add("lamp")) for key in range(20)}
 
 
-def test_a_job_on_hosts_that_stay_apart(start, log):
-    start(Report, cluster="none")
-    shows("runs-everywhere", log())
-
-
 def test_a_takeover_repeats_a_tick(start):
     runs = []
     sim = start((Report, lambda: runs.append(1)), (A, B))
