@@ -1,15 +1,16 @@
 """With a database in ``cluster=``, a server with a ``Global`` name ticks only under a lease."""
 
 import threading
+from contextlib import ExitStack
 from queue import Empty, SimpleQueue
 
 import pytest
 import sqlalchemy
 
-from otpy import GenServer, StartError, election, gen_server, process, supervisor
+from otpy import GenServer, Global, StartError, election, gen_server, process, supervisor
 from otpy.testing.proxy import Proxy
 from tests.helpers.waiting import until
-from tests.joining.databases import LOOPBACK, WAIT, each_store, problems
+from tests.joining.databases import LOOPBACK, WAIT, Database, each_store, problems
 from tests.joining.tickers import NAME, Async, Isolated, Jobs, Linking, Report, tokens
 
 ROW = "otpy ticks 'report'"
@@ -146,8 +147,17 @@ def test_a_holder_that_alone_has_lost_the_database_gives_way(db, ticks, caplog):
     assert caplog.text.count("gives up the name") == 1
 
 
-@each_store
 def test_a_standby_without_the_rights_fails_with_the_sql(db, ticks):
+    check_rights(db, ticks)
+
+
+@pytest.mark.long
+def test_a_standby_without_the_rights_fails_in_mariadb_too(own_server, ticks):
+    with ExitStack() as stack:
+        check_rights(Database("mariadb", own_server("mariadb", accounts=True), stack), ticks)
+
+
+def check_rights(db, ticks):
     serve(db, (Report, ticks))
     role = f"role_{db.name}"[:30]
     is_postgres = db.kind == "postgres"
@@ -252,7 +262,7 @@ def test_the_leases_of_many_names_share_their_connections(db, ticks):
     node = db.service()
     with node.attached():
         for number in range(30):
-            gen_server.start(Report, ticks, name=type(NAME)(("report", number)))
+            gen_server.start(Report, ticks, name=Global(("report", number)))
     until(lambda: len(rows(db)) == 30, WAIT)
     query = "SELECT count(*) - 1 FROM pg_stat_activity WHERE datname = current_database()"
     until(lambda: db.sql(query)[0][0] <= 1 + 4, WAIT)  # the budget in docs/stores.md

@@ -72,6 +72,10 @@ class Async(Ticking, name=NAME):
         while True:
             (await questions.get()).set_result(tokens())
 
+    async def terminate(self, reason, ticks):
+        for task in self.tasks:
+            task.cancel()
+
     async def handle_call(self, request, from_, ticks):
         self.start_task("call")
         return Reply(tokens())
