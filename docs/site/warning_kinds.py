@@ -247,7 +247,6 @@ WARNINGS: dict[str, Kind] = {
             "`pg_current_wal_lsn`. Otherwise do not rely on tokens being unique across a failover."
         ),
     ),
-    ),
     "unsafe_election_database": Kind(
         loggers=("otpy.election",),
         quote="an election may have two leaders, because of",

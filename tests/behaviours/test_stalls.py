@@ -426,10 +426,10 @@ def test_the_first_holder_and_a_horde_that_takes_over_say_so(caplog):
 
 
 @pytest.mark.parametrize(("base", "option"), [(GenServer, "name"), (Leader, "election")])
-def test_a_daily_tick_that_raises_runs_twice_on_each_node_and_then_pauses(base, option):
+def test_an_hourly_tick_that_raises_runs_twice_on_each_node_and_then_pauses(base, option):
     runs = []
 
-    class Report(base, every=DAY, **{option: Global("report")}):
+    class Report(base, every=3600, **{option: Global("report")}):
         def handle_tick(self, state):
             runs.append(process.self_pid())
             raise ConnectionError
@@ -445,7 +445,7 @@ def test_a_daily_tick_that_raises_runs_twice_on_each_node_and_then_pauses(base, 
 def test_an_elected_tick_pauses_by_its_interval_unless_a_backoff_is_given(options, most):
     runs = []
 
-    class Report(GenServer, every=DAY):
+    class Report(GenServer, every=3600):
         def handle_tick(self, state):
             runs.append(process.self_pid())
             raise ConnectionError

@@ -213,3 +213,12 @@ def test_pytest_ignores_an_inherited_variable_but_not_that_of_a_conftest(tmp_pat
     variables = {**os.environ, "OTPY_CLUSTER": URL, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", "-q", "-p", "otpy.testing.plugin"]
     subprocess.run(command, cwd=tmp_path, env=variables, check=True, timeout=WAIT)
+
+
+def test_the_name_of_a_cluster_is_refused_without_a_cluster(monkeypatch):
+    monkeypatch.delenv("OTPY_CLUSTER")
+    monkeypatch.setenv("OTPY_CLUSTER_NAME", "shop")
+    for use in (lambda: asgi.worker_node("web"), lambda: where_to_look(None, os.environ)):
+        with pytest.raises(BadArgument, match=r"no effect without OTPY_CLUSTER.*OTPY_COOKIE"):
+            use()
+    asgi.worker_node("web", cluster=URL)

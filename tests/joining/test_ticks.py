@@ -93,6 +93,15 @@ def test_clusters_with_different_names_have_a_lease_each(db, ticks):
     assert rows(db) == [f"{ROW} in 'blog'", f"{ROW} in 'shop'"]
 
 
+@pytest.mark.parametrize("name", ["https://feed/?api_key=hunter2", "x" * 2000, "\0é%"], ids=len)
+def test_any_name_gets_a_row_that_shows_no_secret(db, ticks, name):
+    with db.service().attached():
+        gen_server.start(Report, ticks, name=Global(name))
+    ticks.get(timeout=WAIT)
+    (row,) = rows(db)
+    assert "hunter2" not in row
+
+
 def test_a_function_may_give_the_url(db, ticks):
     serve(db, (Report, ticks), cluster=lambda: db.url)
     assert len(ticks.get(timeout=WAIT)[1]) == 1
@@ -213,7 +222,6 @@ def test_an_isolated_tick_has_the_term(db):
 def test_a_long_tick_that_has_lost_its_lease_is_refused_with_advice(db, ticks):
     engine = sqlalchemy.create_engine(db.url.replace("postgresql", "postgresql+psycopg"))
     db.stack.callback(engine.dispose)
-    election.fence(engine)
     is_lost = threading.Event()
 
     class Slow(GenServer, name=NAME, every=3600):

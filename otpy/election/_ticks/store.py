@@ -5,6 +5,7 @@ Tokens do not depend on the row: PostgreSQL draws them from a sequence, and MySQ
 """
 
 import hashlib
+import re
 from collections.abc import Hashable
 from dataclasses import dataclass, replace
 from typing import Any
@@ -17,7 +18,9 @@ from otpy.runtime.node import Node
 from otpy.terms._doubling import Doubling
 
 PREFIX = "otpy ticks "  # of the names of these rows
-LONGEST_TEXT = 200  # characters of a row's name; a longer name ends with a digest
+# A row has a digest in place of a long name, and of one such as a URL, which may contain a secret.
+LONGEST_TEXT = 200
+PLAIN = re.compile(r"[\w .,'()-]+")
 # Seconds between two reads of a row that another candidate holds. A candidate waits only in a
 # takeover or a split, which does not justify a connection that listens for notices.
 PAUSES = Doubling(0.01, 0.25)
@@ -27,8 +30,8 @@ def election_of(node: Node, name: Any) -> "TickElection":
     """Return the election for a global name. All releases must compute the same row."""
     role = node.own(Role)
     text = f"{PREFIX}{name!a}" + (f" in {role.cluster_name!a}" if role.cluster_name else "")
-    if len(text) > LONGEST_TEXT:
-        text = f"{text[:LONGEST_TEXT]} {hashlib.sha256(text.encode()).hexdigest()}"
+    if len(text) > LONGEST_TEXT or not PLAIN.fullmatch(text):
+        text = PREFIX + hashlib.sha256(text.encode()).hexdigest()
     # The URL does not lead to SQLite, so no folder is needed.
     return TickElection(text, election_at(text, role.database, "", TTL, None, None))
 

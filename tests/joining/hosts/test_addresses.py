@@ -119,3 +119,15 @@ def test_workers_and_commands_keep_to_the_range_that_a_firewall_opens(network, d
     outside_the_range = laptop.otpy(database.url, "ls", "--timeout=10")
     assert outside_the_range.wait() != 0
     assert "OTPY_PORT" in outside_the_range.log
+
+
+def test_a_host_name_that_leads_to_loopback_is_refused_beside_another_host(network, database):
+    here, there = network.hosts(2)
+    # The resolver turns "127.1" into a loopback address, as it does a name in /etc/hosts.
+    options = ["--host=127.1", "--sync-nodes-timeout=1"]
+    alone = here.service(database.url, *options).started()
+    formed(alone, here.service(database.url, "--host=127.1"))
+    there.service(database.url, "--sync-nodes-timeout=1").started()
+    refused = here.service(database.url, *options)
+    assert refused.wait() != 0
+    assert "its host name 127.1 resolves to a loopback address" in refused.log
