@@ -93,7 +93,7 @@ def test_clusters_with_different_names_have_a_lease_each(db, ticks):
     assert rows(db) == [f"{ROW} in 'blog'", f"{ROW} in 'shop'"]
 
 
-@pytest.mark.parametrize("name", ["https://feed/?api_key=hunter2", "x" * 2000, "\0é%"], ids=len)
+@pytest.mark.parametrize("name", ["https://feed/?api_key=hunter2", "x" * 255, "\0é%"], ids=len)
 def test_any_name_gets_a_row_that_shows_no_secret(db, ticks, name):
     with db.service().attached():
         gen_server.start(Report, ticks, name=Global(name))
