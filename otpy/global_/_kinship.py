@@ -5,6 +5,7 @@ Two releases of one application must pass, so a class may move within its top-le
 script stands for its module, and ``@formerly`` counts on both sides.
 """
 
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 QUESTION = "class_names"
+MAIN = re.compile(r"^__(mp_)?main__(?=:)")  # a script's module, also in a child of multiprocessing
 TIMEOUT = 2.0  # seconds to wait for the holder's node
 
 
@@ -49,7 +51,7 @@ def class_names(node: Node, pid: Pid) -> dict[str, Any]:
         return {QUESTION: []}
     names = (f"{module_name(kind.__module__)}:{kind.__qualname__}", *former_names(kind))
     script = Path(getattr(sys.modules.get("__main__"), "__file__", None) or "__main__").stem
-    return {QUESTION: [name.replace("__main__:", f"{script}:") for name in names]}
+    return {QUESTION: [MAIN.sub(lambda _: script, name) for name in names]}
 
 
 def _is_same(one: str, other: str) -> bool:

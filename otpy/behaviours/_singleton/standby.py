@@ -145,7 +145,7 @@ class Standby:
             return False
         if self.register():
             return True
-        names = current().node.name_services.get("global")
+        names: Any = current().node.name_services.get("global")
         is_global = self.claim is not None and self.claim.key == name_key("global", self.key)
         if names is not None and is_global and self.allowed and (holder := self.holder):
             self.refusal = names.why_stranger(self.key, self.pid, holder)

@@ -177,6 +177,7 @@ def _unfenced(term: Term, is_replica: bool) -> StoreRefused:
 def _lost(term: Term, consequence: str) -> LeaseLost:
     if isinstance(term, Claim):
         return term.lost(consequence)
+    assert isinstance(term, ElectedTerm)
     return LeaseLost(
         f"this leader's term in {shown(term.name)} is over, {consequence}. This is expected "
         "after a freeze or an outage, and needs no action unless it keeps happening. In that case, "

@@ -8,7 +8,7 @@ import hashlib
 import re
 from collections.abc import Hashable
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 
 from otpy.election._in_database import election_at
 from otpy.election._shared.stores import TableStore
@@ -69,8 +69,10 @@ class TickStore(Store[int]):
     def __init__(self, store: Store[int]) -> None:
         self.store = store
         self.pause = 0.0
-        if isinstance(store, TableStore):  # a simulation has no table
-            store.deletes_row = True
+        self.table: TableStore[Any] | None = None  # a simulation has none
+        if isinstance(store, TableStore):
+            self.table = cast("TableStore[Any]", store)
+            self.table.deletes_row = True
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         answer = self.store.acquire(session, timeout)
@@ -94,5 +96,5 @@ class TickStore(Store[int]):
 
     def purge(self, timeout: float) -> None:
         """Delete the rows of all names whose holders have vanished."""
-        if isinstance(self.store, TableStore):
-            self.store.purge(PREFIX, timeout)
+        if self.table is not None:
+            self.table.purge(PREFIX, timeout)

@@ -85,6 +85,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
         "otpy.distribution.zeromq",
+        "otpy.global_._kinship",
         "otpy.horde._storage.scripts",
         "otpy._stores.libpq",
         "otpy.peer._context",
