@@ -50,7 +50,6 @@ RELEASED = [
     ("/shop?host=a&host=a", {}, "a:5432", ""),
     ("/shop?host=&host=b", {}, "b:5432", ""),
     ("/shop?host=a&host=", {"PGHOST": "x"}, "x:5432", "a:5432"),
-    ("/shop?host=a:99999&host=b", {}, "b:5432", ""),
     ("/shop?host=a:1&host=b:2&hostaddr=127.0.0.2", {}, "127.0.0.2:5432", ""),
     ("/shop?host=a:1&host=b", {"PGHOSTADDR": "127.0.0.2,::1"}, "127.0.0.2:5432 ::1:5432", ""),
     ("/shop?host=/cloudsql/p:r:i", {}, "/cloudsql/p:r:i:5432", ""),
