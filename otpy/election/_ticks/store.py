@@ -8,7 +8,7 @@ import hashlib
 import re
 from collections.abc import Hashable
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any
 
 from otpy.election._in_database import election_at
 from otpy.election._shared.stores import TableStore
@@ -71,7 +71,7 @@ class TickStore(Store[int]):
         self.pause = 0.0
         self.table: TableStore[Any] | None = None  # a simulation has none
         if isinstance(store, TableStore):
-            self.table = cast("TableStore[Any]", store)
+            self.table = store
             self.table.deletes_row = True
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
