@@ -76,6 +76,9 @@ def check_child(spec: ElectedSpec) -> None:
 
 def start_link(election: Election, spec: ChildSpec, *extra: Any) -> Pid:
     """Start the candidate for a child; ``extra`` comes before the child's own arguments."""
+    function, args = spec.start
+    if check := getattr(getattr(function, "__self__", None), "_otpy_check_standby", None):
+        check(*extra, *args)
     return gen_server.start_link(ChildCandidate, (election, spec, extra))
 
 
