@@ -22,11 +22,14 @@ from otpy.terms.errors import StoreError, StoreRefused
 # Runs statements as one transaction, and returns the rows of the last query among them.
 Ask = Callable[[Any], Sequence[Any]]
 
+# Begins the schema of a named cluster's ledger. No other program can have meant that ledger.
+CLUSTER_SCHEMA = "otpy_cluster_"
 # The tables of one name in all schemas, with each schema's place in the search path. Every role may
 # read these catalogs. ``to_regclass`` would not do, because it may miss a very new table.
-NAMED = """FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace,
+NAMED = f"""FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace,
 array_position(current_schemas(FALSE), nspname) AS place
-WHERE relname = '{}' AND relkind IN ('r', 'p') AND relpersistence <> 't'"""
+WHERE relname = '{{}}' AND relkind IN ('r', 'p') AND relpersistence <> 't'
+AND (place IS NOT NULL OR strpos(nspname, '{CLUSTER_SCHEMA}') <> 1)"""
 SESSION = """SELECT setting, source, current_schema(), current_user, session_user,
 current_database() FROM pg_settings WHERE name = 'search_path'"""
 # The sources of a setting that somebody has chosen for this application, not for the whole server.

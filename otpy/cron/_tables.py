@@ -9,6 +9,7 @@ from typing import Any
 Row = tuple[Any, ...]
 
 FORMAT = 1  # the version of the tables
+MOVED = 1000  # the format of a file whose rows have moved; see ``_move.py``
 TABLES = ("otpy_cron_entry", "otpy_cron_slot", "otpy_cron_node", "otpy_cron_number")
 # The ledger works without this index, but then each slot of a backfill costs a sort of the others.
 WAITING_INDEX = """CREATE INDEX IF NOT EXISTS otpy_cron_waiting

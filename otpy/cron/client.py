@@ -33,10 +33,13 @@ class Connection:
 
     def __init__(self, database: Database) -> None:
         self.ledger = Ledger(database)
+        self.move = database.move
         self.is_open = False
 
     def enter(self) -> None:
         """Connect, and create the tables if they are missing."""
+        if self.move is not None:
+            self.ledger.database = self.move.advance()
         if not self.is_open:
             self.ledger.database.open()
             self.is_open = True
@@ -47,6 +50,10 @@ class Connection:
 
     def changed(self) -> None:
         """Do nothing: the nodes poll the ledger."""
+
+    def close(self) -> None:
+        """Close the connection."""
+        (self.move or self.ledger.database).close()
 
 
 class Clients:
@@ -64,7 +71,8 @@ class LedgerClient(GenServer[Requests]):
         current().node.on_demand[self.name] = current().node.clock.now()
         self.asked = False
         process.send_after(process.self_pid(), IDLE, IDLE_TIME)
-        return Ok(Requests(Connection(arg), None))
+        self.connection = Connection(arg)
+        return Ok(Requests(self.connection, None))
 
     def handle_call(self, request: Any, from_: From, state: Requests) -> Reply[Requests]:
         self.asked = True
@@ -86,7 +94,7 @@ class LedgerClient(GenServer[Requests]):
         for key, name in list(names.items()):
             if name == self.name:
                 names.pop(key, None)
-        state.ledger.database.close()
+        self.connection.close()
 
 
 def call(server: Any, request: tuple[Any, ...], timeout: float) -> Any:
@@ -104,8 +112,8 @@ def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
     """Return the answer to a request. ``ledger`` may be all the options of a ``Cron``."""
     options = check_options(ledger if is_mapping(ledger) else {"crontab": [], "ledger": ledger})
     if why_no_threads():  # no process can run, so each greenlet connects for itself
-        with closing(_database(options)) as database:
-            return Requests(Connection(database), None).carry_out(request)
+        with closing(Connection(_database(options))) as connection:
+            return Requests(connection, None).carry_out(request)
     # A thread does not stay a process, so that a web server can still fork it.
     with nullcontext() if current_or_none() else borrowed_node().attached():
         node = current().node
@@ -135,5 +143,6 @@ def _key(options: CronOptions) -> object:
         ledger = function_key(ledger)
     elif not isinstance(ledger, (str, PurePath, Database)):
         database = _database(options)
-        ledger = getattr(database, "path", None)  # the file of the default ledger
+        default = database if database.move is None else database.move.file
+        ledger = getattr(default, "path", None)  # the file of the default ledger
     return ledger, str(options.get("schema"))

@@ -8,11 +8,12 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
 from otpy._system.dates import datetime
-from otpy.cron._tables import FORMAT, Row
+from otpy.cron._tables import FORMAT, MOVED, Row
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
+    from otpy.cron._move import Move
     from otpy.cron._redis_history import History
     from otpy.election._fence.places import Place
 
@@ -85,6 +86,7 @@ class Database(ABC):
     is_full = False  # whether the latest transaction was refused for lack of room
     request_timeout = 5.0  # seconds for a request to a store that may be out of reach
     idle_limit = 15.0  # seconds for which a server keeps the transaction of a silent program
+    move: "Move | None" = None  # if this is the default ledger, and in the cluster's database
 
     @abstractmethod
     def open(self) -> None:
@@ -164,6 +166,10 @@ class Database(ABC):
         """Return this database with its tables in a schema. Raises ``BadArgument``."""
         raise BadArgument(f"schema={shown(schema)}; only a ledger in PostgreSQL has a schema")
 
+    def of_cluster(self, name: str) -> "Database":
+        """Return this database with separate tables for a named cluster, if it can have those."""
+        return self
+
     @abstractmethod
     def now(self) -> datetime:
         """Return the time by which slots are due."""
@@ -177,8 +183,17 @@ class Database(ABC):
         """Close the connection."""
 
 
+class LedgerMoved(StoreRefused):
+    """The rows of this file have moved to the cluster's database."""
+
+
 def check_format(version: int) -> None:
-    """Raise ``StoreRefused`` for a ledger of a later format."""
+    """Raise ``StoreRefused`` for a ledger of a later format, or one that has moved."""
+    if version == MOVED:
+        raise LedgerMoved(
+            "the rows of this ledger have moved to the database of OTPY_CLUSTER. Set that variable "
+            'here too, or give that database as "ledger". For an empty ledger, delete the file'
+        )
     if version > FORMAT:
         raise StoreRefused(f"a later version of otpy made this ledger (format {version})")
 

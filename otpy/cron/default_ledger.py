@@ -1,4 +1,4 @@
-"""The ledger of a crontab that names none: an SQLite file in the user's home directory.
+"""The default ledger without a cluster's database: an SQLite file in the user's home directory.
 
 Rules. All programs that have an entry in common must find the same file, also if they are started
 in different ways, have different crontabs, or have a different environment, as a service and a
@@ -15,8 +15,10 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from otpy._system.files import make_folder
+from otpy.cron.database import LedgerMoved
 from otpy.cron.entry import Call, Planned
 from otpy.cron.sqlite import SqliteDatabase
 from otpy.terms.errors import StoreRefused
@@ -24,11 +26,6 @@ from otpy.terms.errors import StoreRefused
 GIVE = (
     'give Cron another one: {"ledger": "sqlite:////PATH/jobs.db"} in a folder that it may write '
     'to, or {"ledger": "postgresql://USER@HOST/DATABASE"}'
-)
-ON_EVERY_HOST = (
-    "%s: cron uses its default ledger, which is a file on this host, so with OTPY_CLUSTER=none "
-    "each job runs on every host. Give Cron a shared one: "
-    '{"ledger": "postgresql://USER@HOST/DATABASE"}'
 )
 LIBRARIES = {"site-packages", "dist-packages"}
 
@@ -46,6 +43,11 @@ class DefaultDatabase(SqliteDatabase):
         folder = application_folder(one.entry.job for one in crontab)
         super().__init__(str(home / ".otpy" / "cron" / _file_name(folder)))
 
+    @property
+    def url(self) -> str:
+        """The value of the option "ledger" that names this file."""
+        return f"sqlite:///{quote(Path(self.path).as_posix(), safe='/: ')}"
+
     def make_folder(self) -> None:
         """Make the folder of the file if it is missing. Raises ``StoreRefused``."""
         folder = Path(self.path).parent
@@ -61,6 +63,8 @@ class DefaultDatabase(SqliteDatabase):
         self.make_folder()
         try:
             super().open()
+        except LedgerMoved:
+            raise
         except StoreRefused as error:
             raise StoreRefused(f"cron cannot use its ledger {error}; {GIVE}") from error
 

@@ -89,6 +89,12 @@ class EntryRow:
     paused: bool
     given: str
 
+    @classmethod
+    def of(cls, row: Row) -> "EntryRow":
+        """Return the entry for a row with the columns of ``ENTRIES``."""
+        name, schedule, last, paused, given = row
+        return cls(name, schedule, instant(last), bool(paused), given)
+
 
 @dataclass(frozen=True, slots=True)
 class SlotRow:
@@ -364,16 +370,16 @@ class Turn:
         """Return the entries that have changed after the change with that number."""
         if self.number("change") <= after:
             return []
-        return [*map(_entry_row, self.made.rows(f"{ENTRIES} WHERE change > ?", after))]
+        return [*map(EntryRow.of, self.made.rows(f"{ENTRIES} WHERE change > ?", after))]
 
     def all_entries(self) -> list[EntryRow]:
         """Return the entries of all crontabs, also in a transaction that only reads."""
-        return [*map(_entry_row, self.made.rows(f"{ENTRIES} WHERE change > 0"))]
+        return [*map(EntryRow.of, self.made.rows(f"{ENTRIES} WHERE change > 0"))]
 
     def named_entries(self, names: Sequence[str]) -> dict[str, EntryRow]:
         """Return those of these entries that a crontab has given to the ledger."""
         rows = select_all(self.made, f"{ENTRIES} WHERE change > 0 AND name IN ({{}})", names)
-        return {row.name: row for row in map(_entry_row, rows)}
+        return {row.name: row for row in map(EntryRow.of, rows)}
 
     def put_entries(self, rows: Sequence[EntryRow]) -> None:
         """Store entries."""
@@ -729,11 +735,6 @@ class Turn:
         """Return the holders that have given a sign of life in time."""
         rows = self.made.rows("SELECT holder FROM otpy_cron_node WHERE alive_until > ?", self.now)
         return {holder for (holder,) in rows}
-
-
-def _entry_row(row: Row) -> EntryRow:
-    name, schedule, last, paused, given = row
-    return EntryRow(name, schedule, instant(last), bool(paused), given)
 
 
 def _slot_row(row: Row) -> SlotRow:

@@ -85,5 +85,10 @@ def check_options(arg: object) -> CronOptions:
         raise BadArgument(f'queues={shown(queues)}; expected a dict such as {{"reports": 2}}')
     options: CronOptions = {**arg}  # type: ignore[typeddict-item]  # checked above
     if "ledger" in options:
+        if options["ledger"] is None:
+            raise BadArgument(
+                'Cron got "ledger": None, which usually comes from a missing setting; give it the '
+                "URL of a database, or leave the option out for the default ledger"
+            )
         options["ledger"] = plain_url(options["ledger"])
     return options

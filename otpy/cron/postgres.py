@@ -9,6 +9,7 @@ as idle only between two messages of the simple protocol, not within a pipeline.
 here, and several statements travel as one message.
 """
 
+import hashlib
 import re
 import threading
 from collections.abc import Generator
@@ -18,7 +19,7 @@ from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.api_roles import API_ROLES, owners_script, warn_if_exposed
-from otpy._stores.creation import create_in_postgres, ensure_table
+from otpy._stores.creation import CLUSTER_SCHEMA, create_in_postgres, ensure_table
 from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY
 from otpy._stores.postgres_driver import database_of
@@ -180,6 +181,12 @@ class PostgresDatabase(Database):
                 f"schema={shown(schema)}; expected a name of 1 to {LONGEST_NAME} bytes"
             )
         return PostgresDatabase(self.url, name)
+
+    def of_cluster(self, name: str) -> "PostgresDatabase":
+        schema = f"{CLUSTER_SCHEMA}{name}"
+        if len(schema.encode()) > LONGEST_NAME:
+            schema = f"{CLUSTER_SCHEMA}{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+        return self.in_schema(schema) if name else self
 
     def qualified(self, sql: str) -> str:
         """Return a statement with the schema before each table."""

@@ -13,7 +13,7 @@ from otpy.cron import overview
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.intervals import Interval
 from otpy.cron.claims import Due
-from otpy.cron.database import chunks
+from otpy.cron.database import LedgerMoved, chunks
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Entry, Planned, plan_entry, rescheduled
 from otpy.cron.ledger import MAX_STEP, EntryRow, Ledger, SlotRow, Turn
@@ -87,7 +87,8 @@ class Requests:
 
     def fail_waiting(self, error: StoreError) -> None:
         """Answer the calls in the mailbox after a failure, or each would wait for it again."""
-        if self.ledger.database.is_full:  # it answers at once, and still reads and removes
+        # A full ledger answers at once, and still reads and removes.
+        if self.ledger.database.is_full or isinstance(error, LedgerMoved):
             return
 
         def is_waiting(item: object) -> bool:
@@ -111,8 +112,11 @@ class Requests:
         """Return the answer to a request, or its error. This needs no process."""
         if not self._is_request(request):
             return BadArgument(f"cron has no request {shown(request)}")
+        handle = partial(self._handlers[request[0]], *request[1:])
         try:
-            return self._handlers[request[0]](*request[1:])
+            with suppress(LedgerMoved):  # another program has sealed the file just now
+                return handle()
+            return handle()
         except BadExpression as error:
             return BadArgument(str(error))
         except (StoreError, BadArgument) as error:

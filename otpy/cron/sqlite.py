@@ -111,7 +111,7 @@ class SqliteDatabase(SqliteFile, Database):
             try:
                 check_format(stored_format(made))
             except StoreRefused as error:
-                raise StoreRefused(f"{self.path}: {error}") from None
+                raise type(error)(f"{self.path}: {error}") from None
             for statement in (*SCHEMA, *MIGRATIONS, STATE_FORMAT):
                 made.write(statement)
         return is_new

@@ -82,6 +82,12 @@ class StoredRow:
     paused: bool = False
     position: int = 0
 
+    @classmethod
+    def of(cls, row: Sequence[Any]) -> "StoredRow":
+        """Return the entry for a row with the ``COLUMNS``."""
+        name, job, text, last, paused, change = row
+        return cls(name.removeprefix(STORED), job, text, instant(last), bool(paused), -change)
+
     @property
     def is_active(self) -> bool:
         """True if the entry will have further slots."""
@@ -119,11 +125,6 @@ def _bounds(range_: int, until: int = SECONDS * MICROS - 1) -> tuple[int, int]:
     return -_position(range_, until), -_position(range_, 0)
 
 
-def _row(row: Sequence[Any]) -> StoredRow:
-    name, job, text, last, paused, change = row
-    return StoredRow(name.removeprefix(STORED), job, text, instant(last), bool(paused), -change)
-
-
 class StoredTable:
     """The statements of one transaction about stored entries."""
 
@@ -138,7 +139,7 @@ class StoredTable:
         """Return those of these entries that have a row, also if they were removed."""
         keys = [STORED + name for name in names]
         self.turn.need(lambda past: past.entries(keys))
-        rows = map(_row, select_all(self.made, f"{SELECT} WHERE name IN ({{}})", keys))
+        rows = map(StoredRow.of, select_all(self.made, f"{SELECT} WHERE name IN ({{}})", keys))
         return {row.name: row for row in rows}
 
     def definitions(self, keys: Sequence[str]) -> dict[str, StoredRow]:
@@ -177,7 +178,7 @@ class StoredTable:
             f"{SELECT} WHERE {BETWEEN} AND schedule = ? ORDER BY change DESC LIMIT ?",
             [(*_bounds(_range_of(job), self.turn.now), job, most) for job in jobs],
         )
-        return [*map(_row, rows)]
+        return [*map(StoredRow.of, rows)]
 
     def of_other_jobs(self, jobs: Collection[str]) -> list[StoredRow]:
         """Return the first active entry of some jobs that are not among ``jobs``."""
@@ -187,7 +188,7 @@ class StoredTable:
             known = sorted(ranges)
             gaps = [(_bounds(high - 1)[0], _bounds(low + 1)[1]) for low, high in pairwise(known)]
             first = f"{SELECT} WHERE {BETWEEN} ORDER BY change DESC LIMIT 1"
-            rows = [*map(_row, select_each(self.made, first, gaps))]
+            rows = [*map(StoredRow.of, select_each(self.made, first, gaps))]
             if not rows:
                 break
             found += rows
@@ -244,7 +245,7 @@ class StoredTable:
         )
         pairs = [(before[row.name], row) for row in rows if row.name in before]
         self._keep_slots({a.name: (a, b) for a, b in pairs if (a.job, a.text) != (b.job, b.text)})
-        self._put(rows)
+        self.put(rows)
 
     def _keep_slots(self, changed: dict[str, tuple[StoredRow, StoredRow]]) -> None:
         """Let the open slots of entries keep their definitions, given each old and new row."""
@@ -299,7 +300,7 @@ class StoredTable:
             return False
         self._skip(REMOVED_REASON, [(self.turn.now, name)])
         position = _position(REMOVED, self.turn.now)
-        self._put(
+        self.put(
             [StoredRow(name, row.job, Definition("@reboot").text(), row.last, False, position)]
         )
         return True
@@ -310,13 +311,13 @@ class StoredTable:
             return
         row = replace(row, paused=paused)
         if paused:  # this must also work for an entry that cannot be read
-            self._put([row.due_at(self.now, self.now) if row.is_active else row])
+            self.put([row.due_at(self.now, self.now) if row.is_active else row])
             return
         planned = Definition.read(row.text).planned(row.name)
         held = "WHERE state = 'waiting' AND name = ? AND until = ?"
         self.made.write(f"{POSTPONE} {held}", self.turn.now, row.name, UNTIL_RESUMED)
         last = row.last if is_once(planned.expression) else self.now
-        self._put([replace(row, last=last).due_at(planned.next_after(last), self.now)])
+        self.put([replace(row, last=last).due_at(planned.next_after(last), self.now)])
 
     def _skip(self, reason: str, entries: Iterable[tuple[Any, ...]], which: str = "") -> None:
         update_all(
@@ -326,7 +327,8 @@ class StoredTable:
             entries,
         )
 
-    def _put(self, rows: Sequence[StoredRow]) -> None:
+    def put(self, rows: Sequence[StoredRow]) -> None:
+        """Store rows as they are."""
         self.turn.count(COUNTER)
         insert_all(
             self.made,

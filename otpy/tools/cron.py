@@ -149,12 +149,14 @@ def _opened(options: CronOptions, node: str | None) -> Generator[Requests, None,
     entries = read_entries(options)
     database = ledger_of(options, entries.all)
     with ExitStack() as stack:
+        if database.move is not None:
+            database = stack.enter_context(closing(database.move)).present()
         if isinstance(database, RaftDatabase):
             database = stack.enter_context(_through_nodes(database.cluster, node))
         stack.enter_context(closing(database))
         crontab = entries.crontab if "crontab" in options or "jobs" in options else None
         connection = Connection(database)
-        connection.is_open = True  # the command creates no tables
+        connection.is_open, connection.move = True, None  # the command creates and moves nothing
         requests = Requests(connection, crontab)
         try:
             if crontab and database.exists():
