@@ -17,12 +17,12 @@ from dataclasses import replace
 from datetime import timedelta
 
 from otpy._system.dates import datetime
-from otpy.cron._machines.deploy import renamed, renamed_beside
+from otpy.cron._machines.deploy import is_same_job, renamed, renamed_beside
 from otpy.cron._machines.slots import MAX_ROWS, latest, plan_of
 from otpy.cron._tables import FORMAT
 from otpy.cron.claims import Due
 from otpy.cron.database import instant, micros, update_all
-from otpy.cron.entry import Planned
+from otpy.cron.entry import Planned, could_have_had
 from otpy.cron.ledger import EntryRow, Turn
 from otpy.cron.roster import Roster
 from otpy.cron.stored import COUNTER
@@ -30,6 +30,7 @@ from otpy.cron.timetable import Timetable, left_out, slots_of
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
+from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")
 DEPLOY_TIME = 900.0  # seconds for which nodes may disagree about a schedule without a warning
@@ -104,7 +105,7 @@ class Deployment:
         self.roster.live(turn)
         rows = turn.entries()
         if self.identity is None:
-            self._warn_of_new_names(rows)
+            self._check_new_names(turn, rows)
         elif was_reset or not self.stored.keys() <= {row.name for row in rows}:
             rows = self._restore(turn, rows)
         return rows, turn.number("id"), turn.number("change")
@@ -139,12 +140,22 @@ class Deployment:
         )
         return [replace(row, last=last[row.name]) if row.name in behind else row for row in rows]
 
-    def _warn_of_new_names(self, rows: Sequence[EntryRow]) -> None:
+    def _check_new_names(self, turn: Turn, rows: Sequence[EntryRow]) -> None:
+        """Warn of entries that seem renamed. Raises ``StoreRefused`` if one would do harm."""
         stored = {row.name: row.given for row in rows}
         new = {name: one for name, one in self.schedules.items() if name not in stored}
         paused = {row.name for row in rows if row.paused}
         found = renamed(new, self.roster.own, stored, self.roster.others())
-        for name, old in (found | renamed_beside(self.roster.own, self.roster.running())).items():
+        found |= renamed_beside(self.roster.own, self.roster.running())
+        running = {name for one in self.roster.living(turn) for name in one.schedules}
+        for name, old in found.items():
+            if name in new and (old in running or old in paused) and self._is_renamed(name, old):
+                harm = "is paused" if old in paused else "still runs, so each slot would run twice"
+                raise StoreRefused(
+                    f"the cron entry {name!r} looks like {old!r} under another name, and that "
+                    f'entry {harm}. If it is the same job, give it {{"name": "{old}"}}; if not, '
+                    'give it a "name" of its own'
+                )
             pause = ", and it is not paused as the old one is" if old in paused else ""
             self._warnings.append(
                 f"the cron entry {name!r} is new, but looks like {old!r} under another name. If "
@@ -152,6 +163,12 @@ class Deployment:
                 f"Slots that the old one has missed are not caught up{pause}. To keep its "
                 f'identity, give the entry the option {{"name": "{old}"}}'
             )
+
+    def _is_renamed(self, name: str, old: str) -> bool:
+        """Return whether an entry got its new name only because its function has one."""
+        roster = self.roster
+        could_be = could_have_had(self.timetable.planned[name].entry, old)
+        return could_be and is_same_job(name, roster.own, old, roster.others())
 
     # Following the ledger.
 

@@ -497,6 +497,15 @@ def job_name(job: Any) -> str:
     return _names(job)[-1]  # the oldest, which nodes of every release know
 
 
+def could_have_had(entry: Entry, old: str) -> bool:
+    """Return whether an entry is named after its function, which may once have been ``old``."""
+    job, (module, _, qualname) = entry.job, old.partition(":")
+    if not (qualname and _has_own_name(job) and entry.name == job_name(job)):
+        return False
+    present = find(job.__module__ if module == _module_name(job) else module, qualname)
+    return present is None or present == job
+
+
 def _names(job: Any) -> list[str]:
     """Return the name of a function or class, and those that ``formerly`` gives, oldest last."""
     owner, _, method = job.__qualname__.rpartition(".")

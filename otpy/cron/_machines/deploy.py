@@ -98,3 +98,16 @@ def renamed(
         if old is not None:
             found[name] = old
     return found
+
+
+def is_same_job(name: str, own: Crontab, old: str, others: Iterable[Crontab]) -> bool:
+    """Return whether two of three signs say so. One alone fits other applications too.
+
+    The signs are half of "module:function", the schedule, and the rest of the crontab.
+    """
+    is_alike = any(a == b for a, b in zip(name.split(":"), old.split(":"), strict=False))
+    return any(
+        sum([is_alike, other.schedules[old] == own.schedules[name], other.is_related(own)]) >= 2
+        for other in others
+        if old in other.schedules
+    )
