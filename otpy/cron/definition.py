@@ -15,6 +15,7 @@ from otpy.cron.entry import (
     Entry,
     Planned,
     check_name,
+    check_unnamed_zone,
     checked_options,
     declared_name,
     log_doubts,
@@ -116,6 +117,8 @@ def define(
         planned = definition.planned(name)
         if planned.expression is None:
             raise BadArgument("@reboot belongs in a crontab; for one run give at=")
+        if "zone" not in options:
+            check_unnamed_zone(definition.expression, planned)
         if not isinstance(job, str):
             check_job(job, has_arguments=True)
             arguments.bind(job, args, kwargs or {}, None)

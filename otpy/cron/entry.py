@@ -30,6 +30,7 @@ from otpy.cron.zones import doubt_about_zone, read_zone
 from otpy.distribution.codec.naming import find, former_names
 from otpy.runtime._current import THREAD
 from otpy.runtime.arguments import store_seconds
+from otpy.runtime.framework import JOINED
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import module_of_program
@@ -54,6 +55,8 @@ WORDS = ("days", "promise", "catch_up", "overlap")  # the options whose values a
 LONGEST_NAME = 200  # characters
 LEAST_GRACE = 1.0  # seconds; a slot on time is late by some milliseconds
 SEPARATOR = " | "  # the text between the parts of a schedule in the ledger
+# The zone of an entry that names none. It equals "UTC", but ``is`` tells the two apart.
+NO_ZONE = "utc".upper()
 Backoff = Seconds | Callable[[int], Seconds]
 
 
@@ -165,7 +168,7 @@ class Entry:
     _: KW_ONLY
     every: InitVar[Seconds | None] = None
     name: str = ""
-    zone: str = "UTC"
+    zone: str = NO_ZONE
     days: Days = "either"
     promise: Promise = "at_most_once"
     catch_up: CatchUp = "once"
@@ -274,6 +277,8 @@ def read_crontab(crontab: object) -> dict[str, Planned]:
         entry = _entry(one)
         try:
             planned = plan_entry(entry)
+            if entry.zone is NO_ZONE:
+                check_unnamed_zone(entry.expression, planned)
         except (BadExpression, BadArgument) as error:
             raise BadArgument(f"entry {entry.name!r}: {error}") from None
         if entry.name in found:
@@ -541,8 +546,29 @@ def rescheduled(entry: Entry, expression: str, zone: str | None) -> Entry:
     """Return an entry with another expression, and warn of doubts. Raises as ``plan_entry``."""
     text, named = read_schedule(expression, zone or None)
     planned = plan_entry(replace(entry, expression=text, zone=named or entry.zone))
+    if named is None and _other_local_zone(plan_entry(entry)) is None:  # UTC was no choice
+        check_unnamed_zone(text, planned)
     log_doubts([planned])
     return planned.entry
+
+
+def check_unnamed_zone(expression: str, planned: Planned) -> None:
+    """Raise ``BadArgument`` if an entry without the option ``zone`` may be meant in local time."""
+    zone = _other_local_zone(planned)
+    if zone is not None and read_schedule(expression, None)[1] is None:
+        raise BadArgument(
+            f"it has no zone, so it would run in UTC, although TIME_ZONE is {zone}. Give it the "
+            f'option "zone": "{zone}" for local time, or "zone": "UTC"'
+        )
+
+
+def _other_local_zone(planned: Planned) -> str | None:
+    """Return the framework's time zone, if an entry in UTC would have other times in it."""
+    times = planned.expression
+    if JOINED.framework is None or planned.zone is not UTC or not isinstance(times, Expression):
+        return None
+    name = JOINED.framework.time_zone()
+    return name if name and times.differs_from_utc(read_zone(name), PRESENT_RULES.year) else None
 
 
 def read_schedule(expression: str, zone: str | None) -> tuple[str, str | None]:

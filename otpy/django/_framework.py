@@ -6,7 +6,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
-from django import db
+from django import conf, db
 from django.db.backends.signals import connection_created
 
 from otpy._stores.address import plain_url
@@ -85,6 +85,11 @@ class Django:
     def default_ledger(self) -> DatabaseLedger:
         """Return the ledger in the default database."""
         return self._ledger
+
+    def time_zone(self) -> str | None:
+        """Return ``TIME_ZONE``, unless it only has Django's default."""
+        given: Any = conf.settings
+        return given.TIME_ZONE if given.is_overridden("TIME_ZONE") else None
 
     def instead_of(self, ledger: Database) -> Database:
         """Return a ledger in the test database during tests, and otherwise ``ledger``."""

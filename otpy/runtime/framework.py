@@ -41,6 +41,9 @@ class Framework(Protocol):
     def default_ledger(self) -> object:
         """Return the ledger of a ``Cron`` that names none."""
 
+    def time_zone(self) -> str | None:
+        """Return the name of the project's time zone, if it has chosen one."""
+
     def instead_of(self, ledger: Any) -> Any:
         """Return the ledger to use for one that a URL names. A test must not get the real one."""
 

@@ -235,6 +235,21 @@ class Expression:
         """Return whether the two day fields match, whatever the month."""
         return day.day in self._days(day.year, day.month)
 
+    def differs_from_utc(self, zone: tzinfo, year: int) -> bool:
+        """Return whether the runs in a zone are others than in UTC, by the rules of a leap year."""
+        days = {
+            month: [date(year, month, day) for day in self._days(year, month)]
+            for month in self.months
+        }
+        noons = (datetime(year, day.month, day.day, 12) for one in days.values() for day in one)
+        offsets = {offset // timedelta(minutes=1) for at in noons if (offset := zone.utcoffset(at))}
+        is_daily = sum(map(len, days.values())) == 366
+        minutes = {60 * hour + minute for hour in self.hours for minute in self.minutes}
+        return any(
+            not is_daily or minutes != {(minute + offset) % (24 * 60) for minute in minutes}
+            for offset in offsets
+        )
+
     def _days(self, year: int, month: int) -> tuple[int, ...]:
         return _matching_days(self.month_days, self.week_days, self.both_days, year, month)
 
