@@ -210,15 +210,18 @@ class Primary(Dialer[RedisUrl, Connection]):
             return None
         return found[1] if found else None
 
-    def risks(self, connection: Connection, until: float) -> list[str]:
-        """Return the settings with which the server could lose keys while it runs."""
-        info, risks = connection.info, list[str]()
-        policy = info.get("maxmemory_policy", "")
-        if policy.startswith("allkeys") and info.get("maxmemory") != "0":
-            risks.append(
-                f"with maxmemory-policy {policy} it may evict otpy's keys; set noeviction or one "
-                "of the volatile policies"
+    def check_eviction(self, connection: Connection) -> None:
+        """Raise ``StoreRefused`` if the server may evict keys that never expire."""
+        policy = connection.info.get("maxmemory_policy", "")
+        if policy.startswith("allkeys") and connection.info.get("maxmemory") != "0":
+            raise StoreRefused(
+                f"{self.where}: with maxmemory-policy {policy} it may evict otpy's keys, so a job "
+                "could run twice; set noeviction or one of the volatile policies"
             )
+
+    def risks(self, connection: Connection, until: float) -> list[str]:
+        """Return the settings with which the server could lose keys in a failover."""
+        info, risks = connection.info, list[str]()
         has_replicas = self.url.has_sentinels or info.get("connected_slaves", "0") != "0"
         if has_replicas and self.setting(connection, "min-replicas-to-write", until) == "0":
             risks.append(

@@ -2,8 +2,7 @@
 
 A migration only adds a table, which a node ignores if it does not know it, so the format stays 1.
 Its statements can be repeated. The database's catalog tells whether it was applied, so no counter
-can be wrong after an interruption. A role may lack the right to a table, so code first asks
-``may_use``.
+can be wrong after an interruption.
 """
 
 DEFINITIONS = "otpy_cron_definition"
@@ -15,7 +14,6 @@ MIGRATIONS = (
         PRIMARY KEY (name, slot))""",
 )
 NOT_MIGRATED = (
-    f"cron lacks the right to create or use the table {DEFINITIONS}, so a slot whose entry is "
-    "replaced fails instead of being retried. `otpy cron sql MODULE:NAME`, or `manage.py otpy cron "
-    "sql`, prints the statements that the owner of the tables must run"
+    f"cron lacks the right to create or use the table {DEFINITIONS}. The owner of its tables must "
+    "run:\n{};"
 )

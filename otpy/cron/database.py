@@ -151,10 +151,6 @@ class Database(ABC):
         """Return the ledger's tables that exist now, if this database is one that has tables."""
         return set()
 
-    def may_use(self, made: Transaction, table: str) -> bool:
-        """Return whether a migration's table exists, and this role may read and change it."""
-        return bool(made.rows("SELECT 1 FROM sqlite_master WHERE name = ?", table))
-
     def migration_scripts(self) -> list[str]:
         """Return the SQL of each migration, if this database has roles that may lack the right.
 

@@ -137,7 +137,7 @@ class ReadOnly:
     """A transaction that raises ``NeedsLock`` in place of each change."""
 
     def __init__(self, made: Transaction) -> None:
-        self.inner, self.rows, self.connection = made, made.rows, made.connection
+        self.rows, self.connection = made.rows, made.connection
 
     def write(self, sql: str, *values: Any) -> NoReturn:
         """Refuse a change."""
@@ -339,11 +339,6 @@ class Turn:
     def until(self) -> int:
         """The time until which what this transaction claims or renews is held."""
         return self.now + span(self.ledger.claim_time)
-
-    def may_use(self, table: str) -> bool:
-        """Return whether a migration's table can be used. Checking the rights needs no lock."""
-        made = self.made.inner if isinstance(self.made, ReadOnly) else self.made
-        return self.ledger.database.may_use(made, table)
 
     def number(self, name: str) -> int:
         """Return one of the ``COUNTERS``, or 0 if the ledger does not have it."""

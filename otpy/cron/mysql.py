@@ -157,8 +157,8 @@ class MySQLDatabase(Database):
             if code_of(error) not in NO_RIGHT:
                 raise
             raise StoreRefused(f"{error}. {advice}") from None
-        if not all(map(self._migrate, ADDED_TABLES, added)) and not self._is_checked:
-            LOG.warning(NOT_MIGRATED, extra=warning_named("missing_cron_table"))
+        if not all(map(self._migrate, ADDED_TABLES, added)):
+            raise StoreRefused(NOT_MIGRATED.format(";\n".join(self.migration_scripts()[1:])))
         if not self._is_checked:
             for risk in self._primary.risks(clocks.monotonic() + self.request_timeout):
                 where = self._primary.dialer.where
@@ -175,9 +175,9 @@ class MySQLDatabase(Database):
             with suppress(StoreRefused):
                 self._ask(statement)
         with self.reading() as made:
-            return self.may_use(made, table)
+            return self._may_use(made, table)
 
-    def may_use(self, made: Transaction, table: str) -> bool:
+    def _may_use(self, made: Transaction, table: str) -> bool:
         import pymysql
 
         made.rows("SELECT 1")  # the error of an earlier statement must not be caught below

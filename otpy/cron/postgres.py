@@ -35,7 +35,6 @@ from otpy.cron.database import (
     stored_format,
 )
 from otpy.election._fence.places import Place, find_place
-from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
@@ -213,15 +212,15 @@ class PostgresDatabase(Database):
             if not all(granted):
                 raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant}")
             check_format(stored_format(made))
-            missing = [table for table in ADDED_TABLES if not self.may_use(made, table)]
+            missing = [table for table in ADDED_TABLES if not self._may_use(made, table)]
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
         schema = self._found_schema or ""
         self._place = find_place(lambda sql: self.read(sql)[0], self.url, schema, "otpy_cron_slot")
         if not has_index:
             self._add_index()
-        if not all(map(self._migrate, missing)) and not self._is_checked:
-            LOG.warning(NOT_MIGRATED, extra=warning_named("missing_cron_table"))
+        if not all(map(self._migrate, missing)):
+            raise StoreRefused(NOT_MIGRATED.format(";\n".join(self.migration_scripts()[1:])))
         if not self._is_checked:
             warn_if_exposed(self.read, *TABLES, *ADDED_TABLES)
         self._is_checked = True
@@ -236,13 +235,13 @@ class PostgresDatabase(Database):
             with self.transaction() as made:
                 if not all(self._has(made, table)):
                     made.write(script)
-                return self.may_use(made, table)
+                return self._may_use(made, table)
         except StoreError as error:
             if _state(error.__cause__) not in (NO_RIGHT, RAISED_BY_TRIGGER):
                 raise
             return False
 
-    def may_use(self, made: Transaction, table: str) -> bool:
+    def _may_use(self, made: Transaction, table: str) -> bool:
         rights = ", ".join(f"has_table_privilege(to_regclass(?), '{one}')" for one in RIGHTS)
         return all(made.rows(f"SELECT {rights}", *[self.qualified(table)] * len(RIGHTS))[0])
 

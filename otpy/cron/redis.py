@@ -53,6 +53,9 @@ class RedisDatabase(Database):
         self._is_checked = False
 
     def open(self) -> None:
+        if not self._is_checked:
+            until = clocks.monotonic() + self.request_timeout
+            self._primary.check_eviction(self._primary.inspected(until))
         with self.reading() as made:
             check_format(version := stored_format(made))
         if not version:

@@ -21,7 +21,6 @@ from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
 from otpy.cron.database import Database, check_format, stored_format
-from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 
@@ -77,17 +76,15 @@ class SqliteDatabase(SqliteFile, Database):
             LOG.info("cron has created a new ledger in %s", self.path)
 
     def _check_integrity(self) -> None:
-        """Warn if the rows of slots do not match their indexes."""
+        """Raise ``StoreRefused`` if the rows of slots do not match their indexes."""
         with self.transaction() as made:
             ((finding,), *_) = made.rows("PRAGMA integrity_check(otpy_cron_slot)")
         if finding != "ok":
-            LOG.warning(
-                "%s is damaged (%s), so cron may repeat or miss a slot; rebuild it with the "
-                "command .recover of sqlite3. If you restore an older copy instead, slots since "
-                "then may run again, and newer stored entries are lost",
-                self.path,
-                finding,
-                extra=warning_named("damaged_cron_ledger"),
+            self.close()  # so that the next attempt checks again
+            raise StoreRefused(
+                f"{self.path} is damaged ({finding}), so cron could repeat or miss a slot. Rebuild "
+                "it with the command .recover of sqlite3. If you restore an older copy instead, "
+                "slots since then may run again, and newer stored entries are lost"
             )
 
     def exists(self) -> bool:

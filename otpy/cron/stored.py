@@ -149,7 +149,7 @@ class StoredTable:
         found = {key: entries[name] for key, (name, _) in parts.items() if name in entries}
         own = {key: parts[key] for key in found if parts[key][1] and not found[key].is_removed}
         found = {key: row for key, row in found.items() if key not in own}
-        if own and self.turn.may_use(DEFINITIONS):
+        if own:
             sql = f"SELECT name, slot, job, definition FROM {DEFINITIONS} WHERE {BY_KEY}"
             for name, slot, job, text in select_each(self.made, sql, [*own.values()]):
                 found[own_key(name, slot)] = replace(entries[name], job=job, text=text)
@@ -270,7 +270,7 @@ class StoredTable:
                     taken.setdefault(name, at)
         which = "WHERE slot = ? AND name IN ({})"
         update_all(self.made, f"UPDATE otpy_cron_slot SET kept = {REPLACED} {which}", marked)
-        if marked and self.turn.may_use(DEFINITIONS):
+        if marked:
             update_all(self.made, f"DELETE FROM {DEFINITIONS} {which}", marked)
             insert_all(self.made, f"INSERT INTO {DEFINITIONS} VALUES {{}}", saved)
         times = [(name, instant(at)) for name, at in taken.items() if at is not None]
@@ -365,11 +365,10 @@ class StoredTable:
 
     def prune_definitions(self) -> None:
         """Delete the definitions of the slots that have ended."""
-        if self.turn.may_use(DEFINITIONS):
-            self.made.write(
-                f"DELETE FROM {DEFINITIONS} WHERE NOT EXISTS (SELECT 1 FROM otpy_cron_slot WHERE "
-                f"name = {DEFINITIONS}.name AND slot = {DEFINITIONS}.slot AND {OPEN})"
-            )
+        self.made.write(
+            f"DELETE FROM {DEFINITIONS} WHERE NOT EXISTS (SELECT 1 FROM otpy_cron_slot WHERE "
+            f"name = {DEFINITIONS}.name AND slot = {DEFINITIONS}.slot AND {OPEN})"
+        )
 
     def prune(self, keep: float, most: int) -> int:
         """Delete entries that are over, with their last runs, after ``keep`` seconds.

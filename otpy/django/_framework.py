@@ -11,8 +11,10 @@ from django.db.backends.signals import connection_created
 
 from otpy._stores.address import plain_url
 from otpy.cron.database import Database
+from otpy.cron.redis import RedisDatabase
 from otpy.cron.scheduler import NAME
 from otpy.cron.trees import crons_in
+from otpy.django._caches import check_not_a_cache
 from otpy.django._databases import address_of
 from otpy.django._ledger import DatabaseLedger, StandInLedger
 from otpy.django._settings import IN_SETTINGS, Settings, is_testing, read_settings
@@ -92,7 +94,12 @@ class Django:
         return given.TIME_ZONE if given.is_overridden("TIME_ZONE") else None
 
     def instead_of(self, ledger: Database) -> Database:
-        """Return a ledger in the test database during tests, and otherwise ``ledger``."""
+        """Return a ledger in the test database during tests, and otherwise ``ledger``.
+
+        Raises ``BadArgument`` for a ledger that Django could delete.
+        """
+        if isinstance(ledger, RedisDatabase):
+            check_not_a_cache(ledger.url)
         return StandInLedger(ledger) if is_testing() and not ledger.needs_node else ledger
 
     def table_of_test(self, name: str) -> object:
@@ -123,7 +130,7 @@ class Django:
             found: dict[object, dict[str, Any]] = {
                 options.get("name", NAME): {
                     "crontab": [],
-                    "ledger": options.get("ledger") or self._ledger,
+                    "ledger": options.get("ledger", self._ledger),
                     "schema": options.get("schema"),
                 }
                 for options in crons_in([] if settings.children is None else settings.tree())

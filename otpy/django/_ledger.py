@@ -92,9 +92,6 @@ class DatabaseLedger(Database):
     def present_tables(self) -> set[str]:
         return set() if is_testing() else self._inner.present_tables()  # tests replace them
 
-    def may_use(self, made: Transaction, table: str) -> bool:
-        return self._inner.may_use(made, table)
-
     def migration_scripts(self) -> list[str]:
         return self._inner.migration_scripts()
 

@@ -3,13 +3,13 @@
 from functools import cache
 from typing import Any
 
+from django.core.exceptions import ImproperlyConfigured
 from django.core.handlers.asgi import ASGIHandler
 from django.core.handlers.wsgi import WSGIHandler
 from django.core.signals import request_started
 
 from otpy.django._settings import EXAMPLE, is_testing, read_settings
-from otpy.runtime._mistakes import warning_named
-from otpy.wsgi._tree import LOG, Plan
+from otpy.wsgi._tree import Plan
 from otpy.wsgi._worker import WORKER
 
 
@@ -24,11 +24,11 @@ def prepare_worker() -> None:
 def _plan() -> Plan | None:
     given = read_settings()
     if given.children is None:
-        LOG.warning(
-            "otpy runs nothing, because the settings have no %s",
-            EXAMPLE,
-            extra=warning_named("missing_django_children"),
-        )
+        if given.in_workers:
+            raise ImproperlyConfigured(
+                f"otpy would run nothing, because the settings have no {EXAMPLE}. If you start "
+                'your children in another way, write OTPY = {"IN_WORKERS": False}'
+            )
         return None
     # Check the settings now, so that a mistake is reported while the server loads the application.
     given.joined()

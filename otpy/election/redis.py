@@ -99,7 +99,7 @@ class Redis(ServerElection):
     have one shard. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
 
     Redis may forget a lease when it restarts, so after every start of Redis, candidates wait one
-    ``ttl`` for that lease to expire. If the election's key is evicted or deleted, candidates that
+    ``ttl`` for that lease to expire. If the election's key is deleted, candidates that
     have seen the key wait just as long, but a candidate that has only just started can be elected
     too early. After a failover, two processes lead only if the old primary is cut off together with
     the leader and still accepts writes. Fencing tokens follow Redis's clock, so they keep growing
@@ -239,4 +239,6 @@ class RedisStore(SharedStore["Primary"]):
 
 
 def _check_settings(primary: "Primary", job: Job) -> None:
-    warn_of_risks(primary.risks(primary.inspected(job.until), job.until), primary.where)
+    connection = primary.inspected(job.until)
+    primary.check_eviction(connection)
+    warn_of_risks(primary.risks(connection, job.until), primary.where)

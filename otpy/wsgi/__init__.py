@@ -10,7 +10,7 @@ If the tree cannot start, or ends, the worker keeps serving your views. It repor
 
 import sys
 from collections.abc import Callable, Iterable
-from functools import cache, partial
+from functools import partial
 from typing import Any, Unpack
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -115,25 +115,25 @@ def tree_runs() -> bool:
     is False wherever no children are started, for example in a test or a command. It stays True
     while the supervisor keeps restarting a child, such as a job whose tick always crashes. Nor
     does it notice a migration that you have forgotten to apply.
+
+    Raises ``BadArgument`` if Django has the setting ``OTPY``, but not the app ``otpy.django``.
     """
     if WORKER.host is None:
-        _warn_of_missing_app()
+        _check_django_app()
         return False
     return WORKER.host.tree_runs()
 
 
-@cache  # so that only the first call warns
-def _warn_of_missing_app() -> None:
-    """Warn if a Django project has the setting ``OTPY``, but not the app that reads it."""
+def _check_django_app() -> None:
+    """Raise if a Django project has the setting ``OTPY``, but not the app that reads it."""
     apps = getattr(sys.modules.get("django.apps"), "apps", None)
     if apps is None or not apps.ready or apps.is_installed("otpy.django"):
         return
     if hasattr(sys.modules["django.conf"].settings, "OTPY"):
-        LOG.warning(
-            'the setting OTPY starts no children until "otpy.django" is in INSTALLED_APPS',
-            extra=warning_named("missing_django_app"),
+        raise BadArgument(
+            'the setting OTPY starts no children until "otpy.django" is in INSTALLED_APPS'
         )
 
 
-__all__ = ["Lifespan", "post_worker_init", "tree_runs"]
+__all__ = ["Lifespan", "post_worker_init", "tree_runs", "warning_named", "LOG"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names
