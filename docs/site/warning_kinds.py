@@ -279,43 +279,6 @@ WARNINGS: dict[str, Kind] = {
         ),
     ),
     # Cron.
-    "cron_on_every_host": Kind(
-        loggers=("otpy.cron",),
-        quote="cron uses its default ledger, which is a file on this host",
-        cause=(
-            "With `OTPY_CLUSTER=none` and the default ledger, each host has a ledger of its own, "
-            "so each job runs on every host."
-        ),
-        remedy=(
-            'Give `Cron` the URL of a shared database in its option "ledger". If you have only one '
-            "host, you can silence the warning."
-        ),
-    ),
-    "damaged_cron_ledger": Kind(
-        loggers=("otpy.cron",),
-        quote="so cron may repeat or miss a slot",
-        cause=(
-            "SQLite's integrity check has found damage in the file of cron's ledger, so cron may "
-            "repeat or miss a run."
-        ),
-        remedy=(
-            "Rebuild the file with the command `.recover` of `sqlite3`. If you restore an older "
-            "copy instead, the runs since then may be repeated, and newer stored entries are lost."
-        ),
-    ),
-    "missing_cron_table": Kind(
-        loggers=("otpy.cron",),
-        quote="cron lacks the right to create or use the table",
-        cause=(
-            "Cron's database role may not create or use the table `otpy_cron_definition`. If an "
-            "entry is replaced while one of its runs is unfinished, that run therefore fails "
-            "instead of being retried."
-        ),
-        remedy=(
-            "Print the missing statements with `otpy cron sql`, and have the owner of the tables "
-            "run them."
-        ),
-    ),
     "unknown_cron_job": Kind(
         loggers=("otpy.cron",),
         quote="waits, because no running node has its job",
@@ -360,27 +323,6 @@ WARNINGS: dict[str, Kind] = {
         remedy=(
             "Make sure that otpy's own role does not depend on these rights. Then have the table's "
             "owner run the `REVOKE` statement from the message."
-        ),
-    ),
-    "missing_django_app": Kind(
-        loggers=("otpy.wsgi",),
-        quote="the setting OTPY starts no children until",
-        cause=(
-            "A Django project has the setting `OTPY`, but not the app that reads it, so no "
-            "children start."
-        ),
-        remedy='Add "otpy.django" to `INSTALLED_APPS`.',
-    ),
-    "missing_django_children": Kind(
-        loggers=("otpy.wsgi",),
-        quote="otpy runs nothing, because the settings have no",
-        cause=(
-            'The app "otpy.django" is installed, but the settings name no children, so otpy runs '
-            "nothing."
-        ),
-        remedy=(
-            'Name your list of children in the settings, as in `OTPY = {"CHILDREN": '
-            '"shop.jobs.children"}`.'
         ),
     ),
     "recycled_worker": Kind(
