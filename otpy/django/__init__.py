@@ -63,7 +63,8 @@ program that freezes during a write to SQLite keeps the whole file locked.
 In a test with ``@pytest.mark.django_db(transaction=True)``, otpy keeps cron's ledger and the states
 of durable servers in the test database, even if your children name another database by URL. Each
 test begins with an empty ledger and no saved states. ``DatabaseElection`` uses the test database
-too, and ``election.in_database`` is held in memory. Other elections are not redirected.
+too. Elections that name a server, such as ``election.in_database`` or ``Postgres``, are held in
+memory.
 
 With SQLite, give the test database a file. In an in-memory database, a thread fails instead of
 waiting for another thread's lock.

@@ -23,7 +23,7 @@ from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election._shared.client import running_pool
 from otpy.election._spread.bids import check_spread
 from otpy.election._sqlite import SqliteElection
-from otpy.election._stand_ins import stand_in
+from otpy.election._stand_ins import full_name, stand_in
 from otpy.election.store import TTL, Now, ServerElection, StoreElection
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
@@ -142,14 +142,8 @@ class Replaceable(StoreElection, WithLock):
     def _real(self) -> StoreElection:
         """Return the election in the database itself. Raises ``StoreError``."""
 
-    @property
-    def _full_name(self) -> str:
-        """The name of the election in a store that has no schemas."""
-        schema = getattr(self, "schema", None)
-        return self.name if schema is None else f"{schema}.{self.name}"
-
     def _resolved(self) -> StoreElection:
-        return stand_in(self._full_name, self.seconds) or self._real()
+        return stand_in(full_name(self), self.seconds) or self._real()
 
     def store(self, candidate: str, now: Now) -> Any:
         return self._resolved().store(candidate, now)
@@ -187,7 +181,7 @@ class Sqlite(Replaceable, ServerElection):
     schema: str | None
 
     def _real(self) -> StoreElection:
-        return SqliteElection(self._full_name, self.path, self.ttl)
+        return SqliteElection(full_name(self), self.path, self.ttl)
 
 
 @dataclass(frozen=True, repr=False)

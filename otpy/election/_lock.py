@@ -25,6 +25,7 @@ from typing import Self
 from otpy import process
 from otpy._system import clocks
 from otpy._system.sockets import set_tcp_option
+from otpy.election._stand_ins import in_tests
 from otpy.election.store import Now, Watch
 from otpy.runtime._ending.term import Term
 from otpy.runtime.logger import logger
@@ -203,7 +204,8 @@ class LockKeeper:
 
     def _open(self) -> LockSession | None:
         with self.node.attached():
-            session = self._session = self.election._lock_session()
+            real: Any = self.election
+            session = self._session = real._lock_session() if in_tests(real) is real else None
             if session is None:
                 return None
             guard = session.connect(clocks.monotonic() + REQUEST_TIMEOUT)

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 from otpy import process
 from otpy.election._machine import FOREVER
 from otpy.election._messages import Answer, CheckHolder
+from otpy.election._stand_ins import in_tests
 from otpy.election.store import Holder, Store, StoreElection, Watch
 from otpy.runtime._current import check_thread, current
 from otpy.runtime.logger import logger
@@ -66,7 +67,7 @@ def serve(
         result: Any = None
         try:
             if store is None:
-                store = election.store(candidate, current().node.clock.boottime)
+                store = in_tests(election).store(candidate, current().node.clock.boottime)
                 if not getattr(store, "_otpy_needs_thread", True):
                     process.send(elector, ThreadlessStore(process.self_pid(), store, request))
                     return
@@ -117,7 +118,7 @@ def watch(
         began = node.clock.now()
         try:
             if changes is None:
-                changes = election.watch(candidate, node.clock.boottime)
+                changes = in_tests(election).watch(candidate, node.clock.boottime)
                 if changes is None:
                     return
                 if not getattr(changes, "_otpy_needs_thread", True):
@@ -155,7 +156,7 @@ def ask_once(election: StoreElection, use: Callable[[Any, float], T], timeout: f
 
     def ask() -> None:
         try:
-            outcome.append(use(election.store(candidate, now), timeout))
+            outcome.append(use(in_tests(election).store(candidate, now), timeout))
         except Exception as error:  # noqa: BLE001 - the caller raises it
             outcome.append(error)
 

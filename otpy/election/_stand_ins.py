@@ -6,7 +6,7 @@ from typing import Any
 
 from otpy.election._rows import Row, RowStore
 from otpy.election.memory import Key, Memory, MemoryServer, MemoryStore
-from otpy.election.store import Acquired, Now, Taken
+from otpy.election.store import Acquired, Now, StoreElection, Taken
 from otpy.runtime._current import current_or_none
 from otpy.runtime.framework import JOINED
 
@@ -63,6 +63,20 @@ def stand_in(name: str, ttl: float) -> StandIn | None:
     # ``table_of_test`` is meant for hordes, but it also reveals whether a test is running.
     testing.has_begun |= JOINED.framework.table_of_test(name) is not None
     return StandIn(name, _SERVER_OF_TESTS, ttl) if testing.has_begun else None
+
+
+def in_tests(election: StoreElection) -> StoreElection:
+    """Return the election to use. A framework's test must not take part in the real one."""
+    me = current_or_none()
+    if not election._otpy_names_server or me is None or me.node.simulated:
+        return election
+    return stand_in(full_name(election), election.seconds) or election
+
+
+def full_name(election: StoreElection) -> str:
+    """Return the name of an election in a store that has no schemas."""
+    schema = getattr(election, "schema", None)
+    return election.name if schema is None else f"{schema}.{election.name}"
 
 
 def _twin_of(scheduler: Any) -> MemoryServer:

@@ -107,6 +107,8 @@ class Consul(StoreElection):
     data, tokens begin again with smaller numbers, and a process that has led before logs a warning.
     """
 
+    _otpy_names_server = True
+
     endpoints: Urls | None = None
     _: KW_ONLY
     token: Secret | None = field(default=None, repr=False)

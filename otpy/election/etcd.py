@@ -89,6 +89,8 @@ class Etcd(StoreElection):
     Restore etcd with ``--bump-revision`` to keep tokens growing.
     """
 
+    _otpy_names_server = True
+
     endpoints: Urls | None = None
     _: KW_ONLY
     ttl: Seconds = TTL

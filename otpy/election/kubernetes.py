@@ -122,6 +122,8 @@ class KubernetesLease(StoreElection):
     warning.
     """
 
+    _otpy_names_server = True
+
     _: KW_ONLY
     namespace: str | None = None
     server: Urls | None = None

@@ -128,6 +128,8 @@ class MySQL(ServerElection, WithLock):
     database's clock, so they keep growing after a loss of data, unless that clock is set back.
     """
 
+    _otpy_names_server = True
+
     url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL
 

@@ -115,6 +115,8 @@ class Redis(ServerElection):
     ``StoreError``. All of otpy's keys begin with ``otpy:``, and never expire.
     """
 
+    _otpy_names_server = True
+
     url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL
 

@@ -153,6 +153,7 @@ class StoreElection(ABC):
     least_ttl: ClassVar[float] = 1.0
     is_local: ClassVar[bool] = False  # whether this node knows the holder without a connection
     remembers_leader: ClassVar[bool] = True  # False if ``election.call`` must ask at each attempt
+    _otpy_names_server: ClassVar[bool] = False  # whether it has the address of a real server
     _otpy_is_spread: ClassVar[bool] = False  # whether it was made with ``spread=True``
 
     name: str
