@@ -284,7 +284,8 @@ class PostgresDatabase(Database):
         create = partial(create_in_postgres, self._ask_in_turn, statements, *TABLES)
         grant = GRANT_ON.format(", ".join(TABLES + ADDED_TABLES), "...")
         rest = ";\n".join([FIRST_SCRIPT, STATE_FORMAT, *SCRIPTS.values(), grant])
-        script = ";\n".join([*first, self.qualified(rest)])
+        usage = [f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO ..."] if self.schema else []
+        script = ";\n".join([*first, *usage, self.qualified(rest)])
         if ensure_table(self.exists, create, f"Its owner must run:\n{script};"):
             LOG.info("cron has created its tables in PostgreSQL")
 

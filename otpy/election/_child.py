@@ -76,9 +76,6 @@ def check_child(spec: ElectedSpec) -> None:
 
 def start_link(election: Election, spec: ChildSpec, *extra: Any) -> Pid:
     """Start the candidate for a child; ``extra`` comes before the child's own arguments."""
-    function, args = spec.start
-    if check := getattr(getattr(function, "__self__", None), "_otpy_check_standby", None):
-        check(*extra, *args)
     return gen_server.start_link(ChildCandidate, (election, spec, extra))
 
 
@@ -144,6 +141,9 @@ class ChildCandidate(Leader[Child], InternalServer[Child], hide_state=True):
     def init(self, arg: tuple[Election, ChildSpec, tuple[Any, ...]], /) -> Any:
         process.flag(trap_exit=True)
         election, spec, self.extra = arg
+        function, args = spec.start
+        if check := getattr(getattr(function, "__self__", None), "_otpy_check_standby", None):
+            check(*self.extra, *args)
         self._otpy_reports_as = f"election {shown(election.name)}"
         self.loop: Any = current().server
         return Ok(Child(spec.id, spec.restart, spec=spec))

@@ -20,13 +20,13 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
-from typing import Self
+from typing import Self, cast
 
 from otpy import process
 from otpy._system import clocks
 from otpy._system.sockets import set_tcp_option
 from otpy.election._stand_ins import in_tests
-from otpy.election.store import Now, Watch
+from otpy.election.store import Now, StoreElection, Watch
 from otpy.runtime._ending.term import Term
 from otpy.runtime.logger import logger
 from otpy.terms.errors import ProcessExit, StoreError, StoreRefused
@@ -204,8 +204,9 @@ class LockKeeper:
 
     def _open(self) -> LockSession | None:
         with self.node.attached():
-            real: Any = self.election
-            session = self._session = real._lock_session() if in_tests(real) is real else None
+            election = in_tests(cast("StoreElection", self.election))
+            session = election._lock_session() if isinstance(election, WithLock) else None
+            self._session = session
             if session is None:
                 return None
             guard = session.connect(clocks.monotonic() + REQUEST_TIMEOUT)

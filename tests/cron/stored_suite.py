@@ -4,9 +4,12 @@ from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
+import pytest
+
 from otpy import StoreError, aio, cron, gen_server, process
 from otpy.cron import Cron
 from otpy.cron.ledger import Ledger
+from otpy.terms.errors import StartError, StoreRefused
 from otpy.testing import assert_receive, eventually
 from otpy.tools.cli import main
 from tests.cron.running import RARELY, ended
@@ -29,27 +32,21 @@ def next_run():
 
 
 def check_a_role_without_the_right(request, url, run_as_owner):
-    """A replaced slot fails until the owner has run the SQL of the command, without a restart."""
-    names = ("start_supervised", "stop_supervised", "caplog", "capsys")
-    start, stop, caplog, capsys = map(request.getfixturevalue, names)
-
-    def replace(name):
-        cron.add(name, "remind", at=LATER, args=["old"])
-        cron.run_now(name)
-        cron.add(name, "remind", at=LATER, args=["new"])
-        start((Cron, {"jobs": jobs(), "ledger": url, "name": "worker"}))
-
-    start((Cron, {"crontab": [], "ledger": url}))
-    replace("before")
-    assert ended("before", "failed").reason == "its entry was replaced"
-    stop(("cron", "worker"))
+    """``Cron`` is refused until the owner has run the SQL of the error, or of the command."""
+    start, capsys, _ = map(request.getfixturevalue, ("start_supervised", "capsys", "quiet_log"))
+    with pytest.raises(StoreRefused, match="otpy_cron_definition") as refused:
+        cron.add("early", "remind", at=LATER, ledger=url)
+    with pytest.raises(StartError, match="otpy_cron_definition"):
+        start((Cron, {"crontab": [], "ledger": url}))
     assert main(["cron", "sql", url]) == 0
-    script = capsys.readouterr().out
-    for _ in range(2):
-        run_as_owner(script)
-    replace("after")
-    assert next_run() == ("after", ("old",), {})
-    assert caplog.text.count("`otpy cron sql") == 2  # of the two that started before
+    run_as_owner(str(refused.value).partition("must run:")[2])
+    start((Cron, {"crontab": [], "ledger": url}))
+    run_as_owner(capsys.readouterr().out)
+    cron.add("replaced", "remind", at=LATER, args=["old"])
+    cron.run_now("replaced")
+    cron.add("replaced", "remind", at=LATER, args=["new"])
+    start((Cron, {"jobs": jobs(), "ledger": url, "name": "worker"}))
+    assert next_run() == ("replaced", ("old",), {})
 
 
 def test_a_stored_entry_outlives_a_restart(start, stop_supervised):

@@ -323,7 +323,7 @@ def test_a_role_without_rights_is_refused_with_the_statements_that_help(place, o
 
 
 @pytest.mark.parametrize("change", ["DROP TABLE {1}", "REVOKE DELETE ON {1} FROM {0}"])
-def test_a_role_works_without_a_migration_until_the_owner_runs_it(place, opened, change, request):
+def test_a_role_is_refused_until_the_owner_runs_a_migration(place, opened, change, request):
     opened(place.url(), schema="it's")
     role = place.role(
         """GRANT USAGE ON SCHEMA "it's" TO {0}; GRANT ALL ON ALL TABLES IN SCHEMA "it's" TO {0}""",
@@ -333,7 +333,7 @@ def test_a_role_works_without_a_migration_until_the_owner_runs_it(place, opened,
     check_a_role_without_the_right(request, place.url(user=role), place.sql)
 
 
-def test_nodes_migrate_at_once_and_other_roles_keep_their_rights(place, opened, caplog):
+def test_nodes_migrate_at_once_and_other_roles_keep_their_rights(place, opened):
     opened(place.url())
     place.sql("DROP TABLE otpy_cron_definition")
     role = place.role("GRANT ALL ON ALL TABLES IN SCHEMA public TO {0}")
@@ -345,7 +345,6 @@ def test_nodes_migrate_at_once_and_other_roles_keep_their_rights(place, opened, 
     with ThreadPoolExecutor() as pool:
         list(pool.map(open_, ["postgres"] * 4))
     open_(role)
-    assert "otpy cron sql" not in caplog.text
 
 
 def test_a_ledger_of_0_2_gets_the_index_if_the_role_owns_it(place, opened):
@@ -431,7 +430,6 @@ def test_the_migrations_of_an_empty_database_begin_with_its_tables(place, opened
     with closing(database.in_schema(schema) if schema else database) as empty:
         place.sql(";".join(empty.migration_scripts()))
     claim_in(opened(url, "one", schema=schema))
-    assert "otpy cron sql" not in caplog.text
 
 
 @pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])

@@ -137,13 +137,15 @@ def test_a_killed_job_whose_thread_hangs_does_not_keep_the_lock(
     assert sql(file, "SELECT name FROM sqlite_master WHERE name IN ('effect', 'late')") == []
 
 
-def test_a_changed_byte_in_a_row_is_warned_of(file, ledger, caplog):
+def test_a_changed_byte_in_a_row_is_refused(file, ledger):
     open_once(ledger)
     columns = "name, slot, state, attempt, kept"
     sql(file, f"INSERT INTO otpy_cron_slot ({columns}) VALUES ('a', 'b', 'done', 1, 0)")
     file.write_bytes(file.read_bytes().replace(b"abdone", b"acdone"))
-    open_once(ledger)
-    assert f"{file} is damaged" in caplog.text
+    with closing(open_database(ledger)) as database:
+        for _ in range(2):
+            with pytest.raises(StoreRefused, match=r"is damaged .* command \.recover"):
+                database.open()
 
 
 def test_a_ledger_in_memory_leaves_nothing_for_a_later_one_with_its_id():

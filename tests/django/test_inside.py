@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 LONG = pytest.mark.long
+APP = "INSTALLED_APPS=['otpy.django']"
 PROBE = Path(__file__).with_name("probe")
 
 
@@ -45,20 +46,31 @@ def test_a_fence_in_the_settings_is_refused_before_it_reads_them(project, tmp_pa
     assert "Call it in the module that defines your leader" in output
 
 
+def configured(project, settings, code):
+    """Return the output of a program that has only these settings."""
+    program = f"import django.conf\ndjango.conf.settings.configure({settings})\ndjango.setup()\n"
+    return project("sqlite").run("-c", f"{program}{code}\nprint('ends')", check=False, fresh=True)
+
+
 @pytest.mark.parametrize(
-    ("settings", "warnings"),
-    [("OTPY={}", 1), ("OTPY={}, INSTALLED_APPS=['otpy.django']", 0), ("", 0)],
+    ("settings", "outcome"),
+    [("OTPY={}", "is in INSTALLED_APPS"), (f"OTPY={{}}, {APP}", "ends"), ("", "ends")],
 )
-def test_the_readiness_check_warns_once_of_a_forgotten_app(project, settings, warnings):
-    program = f"""
-import django.conf
-from otpy import wsgi
-django.conf.settings.configure({settings})
-django.setup()
-assert not wsgi.tree_runs()
-assert not wsgi.tree_runs()
-"""
-    assert project("sqlite").run("-c", program, fresh=True).count("INSTALLED_APPS") == warnings
+def test_the_readiness_check_names_a_forgotten_app(project, settings, outcome):
+    code = "from otpy import wsgi; assert not wsgi.tree_runs()"
+    assert configured(project, settings, code).strip().endswith(outcome)
+
+
+@pytest.mark.parametrize(
+    ("setting", "outcome"), [("{}", '"IN_WORKERS": False}'), ("{'IN_WORKERS': False}", "ends")]
+)
+def test_a_web_worker_needs_children(project, setting, outcome):
+    code = "from django.core.wsgi import get_wsgi_application; get_wsgi_application()"
+    assert configured(project, f"OTPY={setting}, {APP}", code).strip().endswith(outcome)
+
+
+def test_the_cases_of_the_settings_pass(project):
+    run_cases(project, "sqlite", cases="probe_guards.py")
 
 
 def test_keys_are_stored_in_a_test_database_in_memory(project):

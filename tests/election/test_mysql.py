@@ -213,7 +213,7 @@ def test_a_watch_reports_the_end_of_each_term_once(url):
 
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize("table", ["missing", "hidden"])
-def test_a_user_works_without_a_migration_of_cron(server, database, url, user, table, request):
+def test_a_user_needs_the_migration_of_cron(server, database, url, user, table, request):
     def sql(script):
         for statement in script.split(";")[:-1]:
             server.sql(statement, database=database)
@@ -227,12 +227,11 @@ def test_a_user_works_without_a_migration_of_cron(server, database, url, user, t
 
 
 @pytest.mark.usefixtures("node")
-def test_the_migrations_of_an_empty_database_begin_with_its_tables(server, database, user, caplog):
+def test_the_migrations_of_an_empty_database_begin_with_its_tables(server, database, user):
     with closing(open_database(user)) as ledger:
         for statement in ";".join(ledger.migration_scripts()).split(";"):
             server.sql(statement, database=database)
         ledger.open()
-    assert "otpy cron sql" not in caplog.text
 
 
 def seconds_left(server, database):

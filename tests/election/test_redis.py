@@ -178,15 +178,15 @@ def test_tokens_grow_when_the_data_is_lost_and_the_clock_is_behind(new_server):
     assert wait_until_held(one, 1.0).token == future + 2
 
 
-def test_settings_that_lose_keys_are_warned_of(new_server, caplog):
+def test_a_server_that_evicts_keys_is_refused(new_server, caplog):
     server = new_server(["maxmemory 50mb", "maxmemory-policy volatile-lru"])
     store(server.url).acquire(None, 5.0)
     assert caplog.text == ""
     server.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     one = store(server.url)
     for _ in range(2):
-        one.acquire(None, 5.0)
-    assert caplog.text.count("with maxmemory-policy allkeys-lru it may evict") == 1
+        with pytest.raises(StoreRefused, match="with maxmemory-policy allkeys-lru it may evict"):
+            one.acquire(None, 5.0)
 
 
 @pytest.fixture(params=["redis", "valkey"])

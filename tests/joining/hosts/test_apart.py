@@ -107,9 +107,3 @@ def test_with_none_an_election_and_a_shared_ledger_do_their_work_once(database, 
     until(lambda: len(slots_of(standby)) > earlier)
     slots = slots_of(*services)
     assert len(slots) == len(set(slots))
-
-
-def test_with_none_the_default_ledger_gets_a_warning(network, database):
-    host = network.host()
-    service = host.service("none", children="scheduled:with_default_ledger", STORE=database.url)
-    service.await_log("each job runs on every host")

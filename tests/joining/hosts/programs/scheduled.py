@@ -23,4 +23,3 @@ def note(slot):
 CRONTAB = [("* * * * * *", note)]
 elected = supervisor.child_spec(Elected, election=Postgres("elected", STORE, ttl=60))
 children = [elected, (Cron, {"crontab": CRONTAB, "ledger": STORE}), *service.children]
-with_default_ledger = [(Cron, {"crontab": CRONTAB})]
