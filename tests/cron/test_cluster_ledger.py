@@ -165,6 +165,14 @@ def test_a_move_that_breaks_off_goes_on_and_brings_each_row_once(cluster, host):
     assert rows(cluster.url, SLOTS) == rows(file, f"{SLOTS} WHERE started > 1")
 
 
+def test_the_move_of_a_stored_sealed_file_goes_on(cluster, host):
+    file = Path(shutil.copy(FORMATS / "otpy-cron-moved-1.db", host("a")))
+    with pytest.raises(StoreRefused, match="have moved"):
+        cron.find(ledger=file)
+    move()
+    assert rows(cluster.url, SLOTS) == rows(file, SLOTS) != []
+
+
 @in_postgres
 def test_reboot_runs_again_after_a_move(cluster, host, start_supervised, stop_supervised):
     me = process.self_pid()

@@ -154,7 +154,6 @@ def named(name):
     ("new", "is_warned_of"),
     [
         (Entry("0 8 * * *", named("shop.reports:send")), True),
-        (Entry("0 9 * * *", named("shop.jobs:send_report")), True),
         (Entry("0 9 * * *", named("shop.jobs:send"), name="report"), True),
         (Entry("0 9 * * *", named("shop.reports:send"), name="shop.jobs:send"), False),
         (Entry("0 8 * * *", named("billing:invoice")), False),
@@ -170,19 +169,41 @@ def test_an_entry_under_a_new_name_is_warned_of_with_the_remedy(new, is_warned_o
     assert all("not paused" in text for text in found)
 
 
-def test_each_canary_with_a_moved_job_is_warned_of_while_the_old_name_runs(caplog):
-    old, new = ([Entry("0 9 * * *", named(name))] for name in ("shop.jobs:send", "shop.mail:send"))
+def start_fails(world, crontab, caplog):
+    caplog.clear()
+    world.start(crontab, "b@sim")
+    world.stop("b@sim")
+    return any(one.levelname == "ERROR" for one in caplog.records)
+
+
+@pytest.mark.usefixtures("quiet_log")
+@pytest.mark.parametrize("name", ["shop.jobs:send_report", "shop.mail:send"])
+@pytest.mark.parametrize("old_is", ["running", "paused"])
+def test_a_renamed_job_is_refused_while_it_would_do_harm(name, old_is, caplog):
     world = World()
-    world.start(old)
-    for count in (1, 2):
-        world.start(new, "b@sim")
-        world.start(old, "c@sim")
-        assert sum('{"name": "shop.jobs:send"}' in text for text in warnings(caplog)) == count
-        world.stop("b@sim")
-        world.stop("c@sim")
+    world.start([Entry("0 9 * * *", named("shop.jobs:send"))])
+    if old_is == "paused":
+        world.ask("pause", "shop.jobs:send")
+        world.stop()
+    for _ in range(2):
+        assert start_fails(world, [Entry("0 9 * * *", named(name))], caplog)
+        assert 'give it {"name": "shop.jobs:send"}' in caplog.text
+    for own in ("shop.jobs:send", "other"):
+        assert not start_fails(world, [Entry("0 9 * * *", named(name), name=own)], caplog)
+
+
+def test_a_job_may_be_renamed_when_the_old_release_has_stopped(caplog):
+    world = World()
+    world.start([Entry("0 9 * * *", named("shop.jobs:send"))])
     world.stop()
-    world.start(new)
-    assert len(warnings(caplog)) == 2
+    assert not start_fails(world, [Entry("0 9 * * *", named("shop.mail:send"))], caplog)
+
+
+@pytest.mark.parametrize("other", [named("blog:digest"), warnings], ids=["application", "function"])
+def test_another_job_at_the_same_time_is_not_refused(other, caplog):
+    world = World()
+    world.start([Entry("0 9 * * *", named)])
+    assert not start_fails(world, [Entry("0 9 * * *", other)], caplog)
 
 
 def recording(name, runs):

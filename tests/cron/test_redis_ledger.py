@@ -5,7 +5,8 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from otpy import StoreError, StoreRefused, cron
+from otpy import StartError, StoreError, StoreRefused, Task, cron, supervisor
+from otpy.cron import Cron
 from otpy.cron._redis_scripts import KEPT_DELETIONS, KEYS, PAGE_ROWS
 from otpy.cron.ledger import Due, Ledger, instant
 from otpy.cron.urls import open_database
@@ -152,3 +153,15 @@ def test_a_sign_of_life_takes_the_lock_only_from_another_holder(server, opened, 
     assert (int(server.ask("HGET", KEYS[3], "until")) > 1) == bool(holder)
     for one in (copy, other):
         assert one.read("SELECT * FROM otpy_cron_node") == [("me", 5, None)]
+
+
+@pytest.mark.usefixtures("quiet_log")
+def test_a_server_that_evicts_keys_is_refused(own_server, start_supervised):
+    server = own_server("redis")
+    server.ask("CONFIG", "SET", "maxmemory", "50mb", "maxmemory-policy", "allkeys-lru")
+    with pytest.raises(StartError, match="maxmemory-policy allkeys-lru"):
+        start_supervised((Cron, {"crontab": [], "ledger": server.url}))
+    elected = supervisor.child_spec((Task, print), election=server.election("job", 5.0))
+    with pytest.raises(StartError, match="maxmemory-policy allkeys-lru"):
+        start_supervised(elected)
+    assert server.ask("DBSIZE") == 0

@@ -35,7 +35,7 @@ LEDGERS = {
 
 
 def cluster(*crons):
-    children = [(Cron, options) for options in crons]
+    children = [(Cron, {key: it for key, it in one.items() if it is not None}) for one in crons]
     return closing(
         ClusterSimulation(1, ("a@sim", "b@sim"), start=lambda: supervisor.start_link(children))
     )
@@ -95,7 +95,10 @@ def test_a_program_without_cron_adds_an_entry_for_the_present(ledger):
 
 @pytest.mark.parametrize(
     ("options", "text"),
-    [({"ledger": "postgrs://db"}, "expected sqlite"), ({"schema": "s"}, "only a ledger in Post")],
+    [
+        ({"ledger": "postgrs://db"}, "expected sqlite"),
+        ({"ledger": "sqlite:///a.db", "schema": "s"}, "only a ledger in Post"),
+    ],
 )
 def test_options_that_fail_in_production_fail_in_a_simulation(options, text):
     with pytest.raises(BadArgument, match=text):

@@ -13,7 +13,7 @@ import pytest
 from otpy import cron, process
 from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.cron.urls import open_database
-from otpy.terms.errors import StoreError
+from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
 from tests.helpers import programs

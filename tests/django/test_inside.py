@@ -46,10 +46,12 @@ def test_a_fence_in_the_settings_is_refused_before_it_reads_them(project, tmp_pa
     assert "Call it in the module that defines your leader" in output
 
 
-def configured(project, settings, code):
-    """Return the output of a program that has only these settings."""
+def check_outcome(project, settings, code, outcome):
+    """Run a program that has only these settings. It "ends", or else its error ends as given."""
     program = f"import django.conf\ndjango.conf.settings.configure({settings})\ndjango.setup()\n"
-    return project("sqlite").run("-c", f"{program}{code}\nprint('ends')", check=False, fresh=True)
+    program += f"{code}\nprint('ends')"
+    output = project("sqlite").run("-c", program, check=outcome == "ends", fresh=True)
+    assert output.strip().endswith(outcome)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +60,7 @@ def configured(project, settings, code):
 )
 def test_the_readiness_check_names_a_forgotten_app(project, settings, outcome):
     code = "from otpy import wsgi; assert not wsgi.tree_runs()"
-    assert configured(project, settings, code).strip().endswith(outcome)
+    check_outcome(project, settings, code, outcome)
 
 
 @pytest.mark.parametrize(
@@ -66,7 +68,7 @@ def test_the_readiness_check_names_a_forgotten_app(project, settings, outcome):
 )
 def test_a_web_worker_needs_children(project, setting, outcome):
     code = "from django.core.wsgi import get_wsgi_application; get_wsgi_application()"
-    assert configured(project, f"OTPY={setting}, {APP}", code).strip().endswith(outcome)
+    check_outcome(project, f"OTPY={setting}, {APP}", code, outcome)
 
 
 def test_the_cases_of_the_settings_pass(project):

@@ -169,7 +169,8 @@ def run(start_supervised):
     def run_job(job, ledger=None, **options):
         name = f"cron{id(job)}"
         crontab = [(RARELY, job, {"name": name, **options})]
-        start_supervised((cron.Cron, {"crontab": crontab, "name": name, "ledger": ledger}))
+        given = {} if ledger is None else {"ledger": ledger}
+        start_supervised((cron.Cron, {"crontab": crontab, "name": name, **given}))
         cron.run_now(name, cron=name)
         return eventually(lambda: (row := cron.last_run(name, cron=name)).finished and row)
 

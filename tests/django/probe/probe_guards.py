@@ -53,7 +53,7 @@ def test_a_zone_is_needed_where_it_changes_the_times(settings, zone, expression,
 
 
 def test_new_schedules_need_a_zone_and_stored_ones_run_on(
-    settings, start_supervised, stop_supervised, quiet_log
+    settings, start_supervised, stop_supervised
 ):
     me = process.self_pid()
     options = {"jobs": {"job": lambda: process.send(me, "ran")}}
