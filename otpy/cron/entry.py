@@ -97,7 +97,8 @@ class Entry:
       run. You can write ``every=timedelta(...)`` in its place.
     - ``name``: identifies the entry in the ledger; by default the job's "module:function". The name
       must not contain "@" or "!".
-    - ``zone``: the time zone of the expression, such as "Europe/Berlin".
+    - ``zone``: the time zone of the expression, such as "Europe/Berlin"; UTC by default. In a
+      Django project you must give it if ``TIME_ZONE`` would change the times.
     - ``days``: "both" if the day of the month and the day of the week must both match, as in Oban
       and Quantum.
     - ``promise``: what happens if the node dies while the job runs. With "at_most_once", the slot

@@ -8,7 +8,7 @@
 The children and their supervisor are called the *tree*. The setting ``OTPY`` takes these keys:
 
 - ``CHILDREN``: the dotted path of a list of children, a ``Supervisor`` class, or a function that
-  returns one of these.
+  returns one of these. A web worker does not start without it, unless ``IN_WORKERS`` is False.
 - ``IN_WORKERS``: whether each worker of a web server runs the tree, as it does by default. If not,
   ``manage.py otpy run`` runs it, and a worker starts a node when a view first needs one.
 - ``NODE``: the name of the workers' nodes, or a dict of the arguments of ``asgi.worker_node``.
@@ -30,7 +30,7 @@ otpy releases Django's connections after each callback. A server with its own th
 
 If ``otpy.django`` is not in ``INSTALLED_APPS``, ``Cron`` releases the connections of plain jobs
 only. When you add the app to such a project, a ``Cron`` that names no ledger switches from its
-default file to Django's database, and starts there without its history.
+default ledger to Django's database, and starts there without its history.
 
 ## Connections
 
@@ -45,9 +45,7 @@ that lock and fail after 5 seconds.
 ## Leaders
 
 If several writes of a leader belong together, put them into ``transaction.atomic()``, as you would
-in a view. To fence your cron jobs too, give ``Cron`` the option
-``election=DatabaseElection("cron")``. If a worker freezes inside ``slot.transaction()``, the
-transaction keeps its locks, as it would in a view.
+in a view. Leaders and cron jobs are fenced on every alias that leads to their database.
 
 You can elect a management command by running it in an isolated ``Task``. Its successor has to
 import your project first, which lengthens a takeover. A command without a handler for its stop
