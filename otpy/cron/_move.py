@@ -89,7 +89,9 @@ class Move:
         file = self.file
         if file is None:
             return self.target
+        self._is_checked = False  # if this fails, the file may have been deleted
         number = self._seal(file, holder)
+        self._is_checked = True
         if number is None:
             return file
         until = clocks.monotonic() + STEP_TIME

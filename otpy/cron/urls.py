@@ -106,7 +106,7 @@ def _in_file(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Data
         raise BadArgument(
             'Cron has "jobs" but no "ledger". Its default file belongs to the folder of your code, '
             "so a release in a new folder would lose all stored entries. Set OTPY_CLUSTER to the "
-            f'URL of your database, or keep that file with {{"ledger": "{file.url}"}}'
+            f'URL of PostgreSQL or MySQL, or keep that file with {{"ledger": "{file.url}"}}'
         )
     return file
 

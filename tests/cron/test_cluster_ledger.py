@@ -1,5 +1,6 @@
 """The default ledger with ``OTPY_CLUSTER``, and the move of a host's file into it."""
 
+import json
 import re
 import shutil
 import sqlite3
@@ -232,6 +233,15 @@ def test_two_clusters_share_no_ledger(cluster, monkeypatch, how):
     for name in ("", "100%'\"?", "long" * 20):
         assert found_by(name) == [f"of {name[:4]}"]
     assert cron.get("of shop", ledger={"jobs": [], "ledger": url, "schema": "otpy_cluster_shop"})
+
+
+@in_postgres
+def test_the_ledger_of_a_named_cluster_stays_where_it_was(cluster, monkeypatch):
+    for one in json.loads((FORMATS / "otpy-cron-cluster.json").read_text()):
+        monkeypatch.setenv("OTPY_CLUSTER_NAME", one["name"])
+        move()
+        query = f"SELECT value FROM {one['schema']}.otpy_cron_number WHERE name = 'cluster'"
+        assert rows(cluster.url, query) == [(one["digest"],)]
 
 
 def as_child(how, options, start_supervised, tmp_path):

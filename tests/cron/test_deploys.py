@@ -176,7 +176,6 @@ def start_fails(world, crontab, caplog):
     return any(one.levelname == "ERROR" for one in caplog.records)
 
 
-@pytest.mark.usefixtures("quiet_log")
 @pytest.mark.parametrize("name", ["shop.jobs:send_report", "shop.mail:send"])
 @pytest.mark.parametrize("old_is", ["running", "paused"])
 def test_a_renamed_job_is_refused_while_it_would_do_harm(name, old_is, caplog):

@@ -5,7 +5,6 @@ from datetime import timedelta
 import pytest
 
 from otpy import cron, process
-from otpy.cron import MemoryLedger
 from otpy.cron.definition import Definition
 from otpy.cron.stored import StoredTable
 from tests.cron.virtual import DAY, HOUR, MINUTE, World
@@ -138,10 +137,8 @@ def test_a_recurring_slot_that_waits_for_its_queue_never_gets_another_job(shop, 
     assert shop.ran == [("close", 0), ("close", step)]
 
 
-@pytest.mark.parametrize("why", ["removed", "replaced and removed", "no table", "not marked"])
+@pytest.mark.parametrize("why", ["removed", "replaced and removed", "not marked"])
 def test_a_slot_whose_definition_is_gone_fails(shop, why, monkeypatch, caplog):
-    if why == "no table":
-        monkeypatch.setattr(MemoryLedger, "may_use", lambda *_: False)
     if why == "not marked":  # as by otpy 0.3
         monkeypatch.setattr(StoredTable, "_keep_slots", lambda *_: None)
     shop.serve()

@@ -25,12 +25,13 @@ def env(own_cluster, postgres_url):
 
 
 @pytest.fixture
-def start(tmp_path, env):
-    """``start(name)`` runs ``nightly.py`` with a cookie of its own, so that no nodes connect."""
+def start(tmp_path, env, postgres_url):
+    """``start(name)`` runs ``nightly.py``."""
+    env |= {"OTPY_CLUSTER": postgres_url, "OTPY_HOST": "127.0.0.1"}
     with ExitStack() as started:
 
         def start_host(name):
-            terminal = OtpyRun(tmp_path, "nightly:children", name, env | {"OTPY_COOKIE": name * 32})
+            terminal = OtpyRun(tmp_path, "nightly:children", name, env)
             started.enter_context(terminal)
             terminal.prints("runs nightly:children")
             return terminal
@@ -52,7 +53,7 @@ def test_one_of_two_hosts_sends_the_report(start, tmp_path, env):
 
 def test_a_report_whose_node_is_killed_is_logged_and_not_repeated(start, tmp_path, postgres_url):
     endless = NIGHTLY.replace("flush=True)", "flush=True); threading.Event().wait()")
-    impatient = endless.replace('"ledger"', '"claim_time": 2, "ledger"')
+    impatient = endless.replace('"crontab"', '"claim_time": 2, "crontab"')
     (tmp_path / "nightly.py").write_text(f"import threading\n{impatient}")
     a = start("a")
     cron.run_now("report", ledger=postgres_url)
