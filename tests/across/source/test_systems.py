@@ -19,7 +19,7 @@ MAY_PROBE = (
     *("ra/*", "testing/cluster.py", "testing/drill.py", "tools/run/options.py"),
     *("_system/files.py", "_system/libraries.py", "_system/siblings.py"),
     *("application/_spec.py", "distribution/cookie.py", "peer/_loading.py"),
-    *("cron/urls.py", "django/_ledger.py"),
+    *("cron/_move.py", "cron/urls.py", "django/_ledger.py"),
 )
 
 
