@@ -230,7 +230,14 @@ class PostgresDatabase(Database):
         return self._place
 
     def _migrate(self, table: str) -> bool:
-        script = self.again().qualified(SCRIPTS[table])
+        if self._run_migration(table, SCRIPTS[table]):
+            return True
+        # A server may forbid PL/pgSQL. Without it, the table would be open to Supabase's API roles.
+        plain = MIGRATIONS[ADDED_TABLES.index(table)]
+        return not self.read(API_ROLES) and self._run_migration(table, plain)
+
+    def _run_migration(self, table: str, statements: str) -> bool:
+        script = self.again().qualified(statements)
         try:
             with self.transaction() as made:
                 if not all(self._has(made, table)):
