@@ -316,6 +316,15 @@ def test_a_standby_for_a_global_name_is_checked(cluster, host):
             supervisor.start_link([(Cron, named)])
 
 
+@pytest.mark.usefixtures("host")
+def test_the_setting_of_a_node_counts_without_the_variable():
+    with start_node("n", cluster="sqlite:///dev.db") as node, node.attached():
+        supervisor.start_link([(Cron, CRONTAB)])
+    node = start_node("n", cluster="none")
+    with node, node.attached(), pytest.raises(BadArgument, match="on every host"):
+        Cron.start_link(CRONTAB)
+
+
 def test_a_test_may_have_jobs_without_a_ledger(start_supervised, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     start_supervised((Cron, OPTIONS))

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from otpy import BadArgument, Cron, NodeError, asgi, global_, start_node, supervisor, wsgi
+from otpy import BadArgument, NodeError, asgi, start_node, wsgi
 from otpy.discovery import Static
 from otpy.distribution.start import MeshOptions, joining
 from otpy.testing import eventually
@@ -182,27 +182,6 @@ def test_without_a_server_the_nodes_of_this_machine_meet(
     assert first.name in listed
     assert other.name not in listed
     assert not (tmp_path / "dev.db").exists()
-
-
-def report():
-    pass
-
-
-@pytest.mark.parametrize(("value", "warnings"), [("none", 1), ("sqlite:///dev.db", 0)])
-def test_with_none_each_name_and_the_default_ledger_get_one_warning(
-    monkeypatch, tmp_path, caplog, value, warnings
-):
-    monkeypatch.setattr("pathlib.Path.home", lambda: tmp_path)
-    monkeypatch.setattr("otpy.runtime.framework.JOINED.framework", None)
-    caplog.set_level("INFO", "otpy.cron")
-    with asgi.worker_node("web", cluster=value)() as web, web.attached() as me:
-        for name in ("report", "mailer", "report"):
-            assert global_.register_name(name, me)
-            global_.unregister_name(name)
-        top = supervisor.start_link([(Cron, {"crontab": [("0 3 * * *", report)]})])
-        eventually(lambda: "the ledger of cron is" in caplog.text, WAIT)
-        supervisor.stop(top)
-    eventually(lambda: caplog.text.count("runs on every host") == warnings, WAIT)
 
 
 def test_pytest_ignores_an_inherited_variable_but_not_that_of_a_conftest(tmp_path):
