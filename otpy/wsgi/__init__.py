@@ -17,12 +17,11 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from otpy import supervisor
 from otpy.asgi import Children, Flags, worker_node
 from otpy.asgi._worker_node import check_no_cluster
-from otpy.runtime._mistakes import warning_named
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument
 from otpy.terms.values import Seconds, all_in_seconds
-from otpy.wsgi._tree import LOG, SHUTDOWN, START_WAIT, Plan
+from otpy.wsgi._tree import SHUTDOWN, START_WAIT, Plan
 from otpy.wsgi._worker import WORKER
 
 
@@ -136,5 +135,5 @@ def _check_django_app() -> None:
         )
 
 
-__all__ = ["LOG", "Lifespan", "post_worker_init", "tree_runs", "warning_named"]
+__all__ = ["Lifespan", "post_worker_init", "tree_runs"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names
