@@ -85,7 +85,7 @@ async def bill_with_asyncpg(plan):
 
     class Patient(Plan):
         def has_read(self):
-            await_only(asyncio.to_thread(plan.has_read))
+            await_only(asyncio.get_running_loop().run_in_executor(None, plan.has_read))
 
     await greenlet_spawn(bill, Patient(*plan), plan.engine("asyncpg").sync_engine)
 
