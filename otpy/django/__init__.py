@@ -45,7 +45,7 @@ that lock and fail after 5 seconds.
 ## Leaders
 
 If several writes of a leader belong together, put them into ``transaction.atomic()``, as you would
-in a view. Leaders and cron jobs are fenced on every alias that leads to their database.
+in a view. With PostgreSQL, leaders and cron jobs are fenced on every alias of their database.
 
 You can elect a management command by running it in an isolated ``Task``. Its successor has to
 import your project first, which lengthens a takeover. A command without a handler for its stop

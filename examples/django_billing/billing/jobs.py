@@ -20,9 +20,6 @@ from otpy.django import DatabaseElection
 
 LOG = logging.getLogger(__name__)
 
-if settings.ENGINE != "mysql":  # MySQL has no fence
-    election.fence("default")  # a former leader cannot commit
-
 
 def write_invoices(slot):
     """Bill each subscription once, even if the worker dies in the middle."""

@@ -61,9 +61,6 @@ class DjangoGuard(Guard):
     def roll_back(self) -> None:
         self.database.rollback()  # this also discards the ``on_commit`` callbacks
 
-    def is_connection(self, connection: object) -> bool:
-        return connection is self.database
-
     @contextmanager
     def explaining_errors(self) -> Generator[None, None, None]:
         """Turn a lost connection into ``LeaseLost`` if the term is over."""

@@ -14,11 +14,12 @@ from sqlalchemy import Connection, Engine
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.util import await_only
 
-from otpy.election._fence.guard import Guard, Transaction, unsupported
+from otpy.election._fence.guard import SLOT_CONNECTION, Guard, Transaction, unsupported
 from otpy.election._fence.leases import has_terms, marks_of
 from otpy.election._fence.places import PLACES, Place
+from otpy.election._fence.statements import is_write
 from otpy.runtime._ending import origins
-from otpy.terms.errors import LeaseLost
+from otpy.terms.errors import BadArgument, LeaseLost
 
 # Relies on internals of pg8000: a connection's ``_transaction_status``. Without that attribute, a
 # leader's statements through that driver raise AttributeError. Check with
@@ -154,6 +155,15 @@ class EngineGuard(Guard):
             return super().send(statement)
         cursor = await_only(self.driver.execute(statement, prepare=False))
         return await_only(cursor.fetchone()) if cursor.description else ()
+
+    def check_statement(self, text: str) -> None:
+        block = SLOT_CONNECTION.get()
+        if block is not None and block is not self.driver and is_write(text):
+            raise BadArgument(
+                "this write is inside slot.transaction(), but on another connection, so it would "
+                "commit by itself and be repeated by another attempt. Write through the "
+                "connection that the block gives you, or move the write out of the block"
+            )
 
     def roll_back(self) -> None:
         self.connection.rollback()

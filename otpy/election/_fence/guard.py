@@ -23,7 +23,7 @@ from otpy.election._fence.places import (
     has_started_at,
     missing_rights,
 )
-from otpy.election._fence.statements import first_word, has_query, is_control, is_write, text_of
+from otpy.election._fence.statements import first_word, has_query, is_control, text_of
 from otpy.election._reports import LOG
 from otpy.runtime._ending import origins
 from otpy.runtime._mistakes import warning_named
@@ -143,7 +143,7 @@ class Guard(ABC):
             return run()
         if PREPARES.match(text):
             self.refuse_two_phases()
-        self._check_slot_transaction(text)
+        self.check_statement(text)
         if not (self.is_idle() and self.has_autocommit()):
             if self._must_lock_first(text):
                 return run()
@@ -170,20 +170,11 @@ class Guard(ABC):
         """Return whether a mark would take the snapshot that the user wants after a LOCK TABLE."""
         if self.transaction.may_have_query or first_word(text) != "LOCK" or has_query(text):
             return False
-        return self.send("SHOW transaction_isolation")[0] != "read committed"
+        level: str = self.send("SHOW transaction_isolation")[0]
+        return level != "read committed"
 
-    def _check_slot_transaction(self, text: str) -> None:
-        block = SLOT_CONNECTION.get()
-        if block is not None and not self.is_connection(block) and is_write(text):
-            raise BadArgument(
-                "this write is inside slot.transaction(), but on another connection, so it would "
-                "commit by itself and be repeated by another attempt. Write through the "
-                "connection that the block gives you, or move the write out of the block"
-            )
-
-    def is_connection(self, connection: object) -> bool:
-        """Return whether an object stands for this connection."""
-        return connection is self.driver
+    def check_statement(self, text: str) -> None:  # noqa: B027 - most libraries have no more rules
+        """Raise ``BadArgument`` if fenced code must not send a statement on this connection."""
 
     def _in_own_transaction(self, marks: Marks, text: str, run: Callable[[], T]) -> T:
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""

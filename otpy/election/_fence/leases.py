@@ -51,6 +51,8 @@ def has_terms(terms: list[Term]) -> bool:
 
 def marks_of(terms: list[Term]) -> Marks:
     """Return the marks that the calling code needs on connections to their databases."""
+    if not terms:  # each statement of a web request comes here
+        return []
     return [term.fence for term in _fenced(terms) if isinstance(term.fence, Mark | ReadOnly)]
 
 

@@ -1,0 +1,38 @@
+"""What the fence adds to a statement, in a web request and in a leader."""
+
+import json
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+
+from tests.devtools.benchmarks.many_elections import with_postgres
+from tests.devtools.benchmarks.plan import Plan
+from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
+from tests.helpers import programs
+from tests.helpers.paths import ROOT
+
+PROGRAM = Path(__file__).with_name("fence_ends.py")
+
+
+@with_postgres
+def fence(plan: Plan, server: Any) -> list[Figure]:
+    """The time beyond that of the same program without an election."""
+    times = defaultdict(list)
+    for where in ["alone", "beside", "term"] * plan.rounds:
+        with tempfile.TemporaryDirectory() as home:
+            env = programs.own_home(home, PYTHONPATH=ROOT)
+            run = programs.run([programs.PYTHON, PROGRAM, server.url(), where], env=env)
+        for what, seconds in json.loads(run.stdout).items():
+            times[where, what].append(seconds)
+
+    def added(where: str, *kinds: str) -> dict[str, list[float]]:
+        return {what: [min(times[where, what]) - min(times["alone", what])] for what in kinds}
+
+    outside = added("beside", "SQLAlchemy, CPU", "Django, CPU")
+    made = figures("fence, in a request", "op", outside)
+    for candidate in outside:
+        judge(made, candidate, Reach("<= 10 us", 10e-6))
+    return made + figures(
+        "fence, in a term", "op", added("term", "a transaction", "with autocommit")
+    )
