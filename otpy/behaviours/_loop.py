@@ -427,6 +427,11 @@ class BehaviourLoop:
         return is_running and self.module._otpy_terminate_on_shutdown is not False
 
     @property
+    def finishes_callbacks(self) -> bool:
+        kind: Any = type_of(self.module)
+        return bool(kind._otpy_ends_in_order)
+
+    @property
     def has_terminate(self) -> bool:
         kind: Any = type_of(self.module)
         is_own = not str(getattr(kind.terminate, "__module__", "")).startswith("otpy.")

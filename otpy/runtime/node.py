@@ -13,6 +13,7 @@ from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, forked_from, running_loop, why_no_threads
 from otpy.runtime._ending.deadline import Deadline
 from otpy.runtime._ending.deadlocks import Deadlocks
+from otpy.runtime._ending.interruptions import Interruptions
 from otpy.runtime._ending.old_terms import OldTerms
 from otpy.runtime._ending.orphans import Orphans
 from otpy.runtime._ending.stopping import After, Before, Readiness, Stopping
@@ -97,9 +98,11 @@ class Node:
     ``watchdog=False``. A stopping node waits at most ``orphan_grace`` for all its orphans together.
 
     A *term* is the time in which a process is the only one of its kind in the cluster, for example
-    as a leader. An orphan whose term is lost may work beside a successor, so otpy interrupts it
-    even if it mostly sleeps. The node reports this as ``orphan_running`` until the orphan has
-    ended.
+    as a leader. When a term is lost, its blocking code may work beside a successor, so otpy
+    interrupts it at once, even if it mostly sleeps. Cleanup is never interrupted: a ``finally``
+    block, ``__exit__``, ``terminate``, or a handler of ``ProcessExit``. The node reports code that
+    still runs after ``orphan_grace`` as ``orphan_running``, and does not stand in that election
+    again until the code has ended.
 
     A term does not count as lost if the process ends with "normal", or if the server of a key stops
     because it is idle or deleted. ``orphan_running`` is then only a warning, which
@@ -184,6 +187,7 @@ class Node:
         self.disposal = Disposal(name, scheduler is not None)
         self.orphans = Orphans(self)
         self.old_terms = OldTerms(self)
+        self.interruptions = Interruptions(self)
         self.pool: Jobs = Pool(f"otpy-blocking-{name}")
         self.simulated = scheduler is not None
         self.checks_read_only = self.simulated or is_test_program()
@@ -316,6 +320,7 @@ class Node:
             self.watchdog.stop(timeout)
         self.orphans.join(min(timeout, self.orphan_grace))
         self.orphans.close()
+        self.interruptions.close()
         if self._loop is not None:
             self._loop.stop(timeout)
         if not self.simulated:

@@ -427,6 +427,11 @@ class ThreadProcess(Parking):
         if self.thread is not None and self.thread is not threading.current_thread():
             self.thread.join(seconds)
 
+    def give_up(self, reason: Any) -> None:
+        """End the process as if its body were over, although its thread still sleeps in it."""
+        LockedProcess.end(self, reason)
+        self.node.orphans.drop(self.pid)
+
     def start(self) -> None:
         self.actor = ThreadActor(self)
         try:

@@ -156,16 +156,16 @@ class Failures(list[str]):
 
 def _start_node(options: dict[str, Any] | None) -> Node:
     """Start the node of a test. It has a mesh only if there are ``options`` of ``start_node``."""
-    name, grace = "test@127.0.0.1", 1.0
+    name = "test@127.0.0.1"
     if options is None:
-        node = Node(name, orphan_grace=grace).start()
+        node = Node(name).start()
         node.own(Role).is_test = True
         global_.start(node)
         return node
     from otpy.cluster.start import start_node  # most tests need no mesh
 
     # Unless the test asks for it, the node neither finds nor admits the user's other nodes.
-    defaults: dict[str, Any] = {"orphan_grace": grace, "cookie": secrets.token_hex(32)}
+    defaults: dict[str, Any] = {"cookie": secrets.token_hex(32)}
     if options.get("directory") is None and options.get("network") is None:
         defaults["discovery"] = []
     return start_node(name, **(defaults | options))

@@ -99,6 +99,11 @@ def problems(node):
     return [one for one in node.problems.current() if one["kind"] == "orphan_running"]
 
 
+def pending_exits(node):
+    watched = list(node.interruptions._watched.values())
+    return [one for one in watched if node.interruptions.covers(one.proc.pid)]
+
+
 def elect_and_lose(job, child):
     store = election.Memory("job", ttl=LONG)
     supervisor.start_link([supervisor.child_spec(child, election=store, shutdown=0.01)])
@@ -110,7 +115,7 @@ def check_interrupted(node, *jobs):
     [problem] = eventually(lambda: problems(node))
     assert problem["level"] == "error"
     assert "test_orphans_of_terms.py" in problem["text"]
-    eventually(lambda: len(node.orphans._pending) == len(jobs))
+    eventually(lambda: len(pending_exits(node)) == len(jobs))
     for job in jobs:
         job.wake()
     eventually(lambda: not problems(node) or any(job.steps > 1 for job in jobs))
@@ -243,15 +248,15 @@ def test_an_orphan_that_catches_the_exit_stays_a_problem(node, job):
         job.own_loop()
 
     elect_and_lose(job, (Task, stubborn))
-    eventually(lambda: node.orphans._pending)
+    eventually(lambda: pending_exits(node))
     check_goes_on(job)
-    eventually(lambda: problems(node) and not node.orphans._pending)
+    eventually(lambda: problems(node) and pending_exits(node)[0].is_reported)
     job.wake()
     eventually(lambda: job.steps == 3)
 
 
 def test_an_orphan_is_a_problem_where_it_cannot_be_interrupted(node, job, monkeypatch):
-    monkeypatch.setattr(node.orphans._exits, "watch_thread", lambda *_: False)
+    monkeypatch.setattr(node.interruptions.exits, "watch_thread", lambda *_: False)
     elect_and_lose(job, (Task, job.own_loop))
     assert "own_loop" in eventually(lambda: problems(node))[0]["text"]
 

@@ -11,6 +11,9 @@ treated as in the last two rows. A process that regains the name within ``HAND_O
 running. Otherwise, if it has not stopped after a further ``TERMINATE_TIME``, it is ended together
 with the members of its term.
 
+Blocking code gets no such time. If a member blocks, or the holder stays in the callback in which it
+lost the name, that code is interrupted after ``REACTION_TIME``, and the holder stops in any case.
+
 A process that has lost a lease does no other work while it hands over: see ``lost_lease.py``.
 """
 
@@ -18,12 +21,12 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from otpy.runtime._ending.term import HAND_OVER_TIME, Term, has_lost_lease
+from otpy.runtime._ending.term import HAND_OVER_TIME, REACTION_TIME, Term, has_lost_lease
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From, Overflowed, System
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global
-from otpy.terms.reasons import is_demotion
+from otpy.terms.reasons import KILLED, is_demotion, is_word
 from otpy.terms.values import same
 
 if TYPE_CHECKING:
@@ -80,6 +83,12 @@ class NameTerm(Term):
     def is_lost(self) -> bool:
         return self.loss is not None or (self.is_leased and is_demotion(self.holder.reason))
 
+    def has_rival(self) -> bool:
+        if self.loss is not None:
+            return not self._has_global_name()
+        is_killed = isinstance(self.given, Global) and is_word(self.holder.reason, KILLED)
+        return super().has_rival() or (is_killed and not self._has_global_name())
+
     def lease_end(self) -> float:
         lease = self.lease()
         if lease is None or (lease.until == -inf and self.is_valid()):  # it lives on without it
@@ -121,13 +130,23 @@ class NameTerm(Term):
         node.timers.arm(due, node.new_ref(), pid, request)
         force = partial(self._force, request)
         node.timers.arm(due + TERMINATE_TIME, node.new_ref(), None, action=force)
+        self.hurry()
+        if not node.simulated:
+            interrupt = partial(self._interrupt, request, self.holder.handled)
+            node.timers.call_later(REACTION_TIME, interrupt)
         return request
+
+    def _interrupt(self, request: System, callback: int) -> None:
+        """Have the holder interrupted if it is still in the callback in which it lost the name."""
+        holder = self.holder
+        if request is self.loss and holder.handled == callback and self.has_rival():
+            holder.node.interruptions.watch_holder(self, request.request)
 
     def must_stop(self, request: System) -> bool:
         """Return whether the holder still lacks its name. Called by the holder."""
         if request is not self.loss:
             return False
-        if self.service.whereis_name(self.name) == self.holder.pid:
+        if not self.is_over and self.service.whereis_name(self.name) == self.holder.pid:
             self.loss = None
             self.lease()
             return False

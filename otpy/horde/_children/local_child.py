@@ -178,6 +178,9 @@ class ChildTerm(Term):
 
     __slots__ = ()
 
+    def may_be_listener(self, proc: Process) -> bool:
+        return proc is self.holder and proc.server is None  # the horde limits servers and tasks
+
     def remove(self, dead: Process) -> None:
         Term.remove(self, dead)
         self.code_is_over(dead, None)

@@ -5,15 +5,15 @@
 | the thread or coroutine of a dead process, or a thread that it waited for | the death |
 | a callback that a ``Leader`` began in the term | the end of its lease |
 
-The node reports any overdue code as ``orphan_running``, and interrupts the thread of a dead
-process when it next runs the user's code. Nothing happens while the successor waits for the term.
+The node reports any overdue code as ``orphan_running``, and has the thread of a dead process
+interrupted (``interruptions.py``). Nothing happens while the successor waits for the term.
 
 A holder that has stopped by its own choice has lost nothing. Code that it leaves running causes
 only a warning, and is interrupted only if it computes, like any other orphan.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING
@@ -80,6 +80,7 @@ class OldTerms:
             terms = [Term(holder, work.names[0])]
         if terms:
             self.watch(proc, terms, partial(runs_code, proc))
+            self._node.interruptions.watch_dead(proc, terms)
 
     def watch(self, proc: Process, terms: list[Term], runs: Callable[[], bool]) -> None:
         """Watch the code of a process from now on, until ``runs()`` is False."""
@@ -87,6 +88,12 @@ class OldTerms:
         subject = str(first_function(proc)).removesuffix(".init")
         code = _Code(proc, terms, runs, subject, node.clock.now() + node.orphan_grace)
         node.kernel.post(None, partial(self._add, code))
+
+    def unfinished(self) -> Iterator[tuple[Process, Term]]:
+        """Yield each process whose code still runs, with each term that was cut short for it."""
+        for code in self._watched:
+            if code.runs():
+                yield from ((code.proc, term) for term in code.terms if not term.is_finished())
 
     def _add(self, code: _Code) -> None:
         if code.runs():
@@ -105,8 +112,8 @@ class OldTerms:
                 overdue.setdefault(code.subject, []).append(code)
             elif now >= code.due:
                 code.outlived = next((one for one in code.terms if one.may_have_successor()), None)
-            if code.outlived is not None and not code.outlived.is_finished():
-                self._node.orphans.interrupt_when_awake(code.proc.pid)
+            if not (code.outlived is None or code.outlived.is_finished() or code.proc.alive):
+                self._node.interruptions.hasten(code.proc.pid)
         self._report(overdue)
 
     def _report(self, overdue: dict[str, list[_Code]]) -> None:

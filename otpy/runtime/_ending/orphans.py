@@ -11,8 +11,7 @@ This is an unusual measure (``_watch/interrupt.py`` says why), so these limits a
 - Only a thread that otpy has started, and that works for this process alone, is interrupted. The
   main thread, a web worker's, an event loop's and one that runs ``process.blocking`` never are.
 - The thread's CPU clock must still advance, because a blocked thread does no harm and would not
-  notice the exception. That does not hold for the orphan of a lost term (``old_terms.py``), which
-  is interrupted whenever it wakes up.
+  notice the exception. The orphan of a term is left to ``interruptions.py`` instead.
 - A class with ``interrupt="never"`` is exempt.
 - An orphan that catches the exception is not interrupted again.
 """
@@ -24,17 +23,16 @@ from typing import TYPE_CHECKING, Any
 
 from otpy._system import clocks
 from otpy._system.clocks import clock_seconds
+from otpy.runtime._ending.interruptions import forbids_interruption
 from otpy.runtime._watch.interrupt import (
     INTERRUPT_INTERVAL,
-    PendingExit,
-    PendingExits,
     frames_of,
     orphan_interrupter,
     package_of_process,
     shown_stack,
 )
 from otpy.runtime.logger import logger
-from otpy.runtime.reports import name_of, server_class, shown_reason, with_report
+from otpy.runtime.reports import name_of, shown_reason, with_report
 from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Pid
 
@@ -57,7 +55,6 @@ class _Case:
         "at",
         "cpu",
         "died",
-        "has_lost_term",
         "is_exempt",
         "is_reported",
         "names",
@@ -75,7 +72,6 @@ class _Case:
         self.cpu: float | None = None  # seconds
         self.is_reported = False
         self.is_exempt = False  # True if it must not be interrupted, or not again
-        self.has_lost_term = False
         self.names: list[Any] = []  # its former names in the cluster, which are free now
 
 
@@ -86,16 +82,13 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         super().__init__()
         self._node = node
         self._cases: dict[Pid, _Case] = {}
-        self._pending: dict[Pid, tuple[ThreadProcess, PendingExit]] = {}
-        self._exits = PendingExits()
         self._checking = threading.Lock()
-        self._watching = threading.Lock()  # guards the pending exits
 
     def add(self, proc: "ThreadProcess") -> None:
         """Add a process that has died while its thread may still run its code."""
         now = self._node.clock.now()
         case = _Case(now, now + self._node.orphan_grace)
-        case.is_exempt = _forbids(proc)
+        case.is_exempt = forbids_interruption(proc)
         self._cases[proc.pid] = case
         self[proc.pid] = proc
 
@@ -139,20 +132,9 @@ class Orphans(dict[Pid, "ThreadProcess"]):
                 case.is_reported = True
                 self._report(proc, self._node.clock.now() - case.died, case.names, found)
 
-    def interrupt_when_awake(self, pid: Pid) -> None:
-        """Have the orphan of a lost term interrupted when it next runs the user's code."""
-        case = self._cases.get(pid)
-        if case is not None and not case.has_lost_term:
-            case.has_lost_term = True
-            case.at = self._node.clock.now()
-
     def close(self) -> None:
         """Stop watching threads, because the node has stopped."""
-        with self._watching:
-            for _, pending in self._pending.values():
-                self._exits.cancel(pending)
-            self._pending.clear()
-            self._cases.clear()
+        self._cases.clear()
 
     def drop(self, pid: Pid) -> None:
         """Remove an orphan, because its thread has ended."""
@@ -161,8 +143,6 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
     def wait(self, now: float) -> float:
         """Return the seconds until the next check is due; infinite if there is none."""
-        if self._spent_exits():
-            return 0.0
         first = min((case.at for case in list(self._cases.values())), default=inf)
         return max(0.0, first - now)
 
@@ -181,7 +161,6 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         if not self._checking.acquire(blocking=False):
             return  # an earlier check is still running
         try:
-            self._collect_exits()
             for pid, case in list(self._cases.items()):
                 proc = self.get(pid)
                 if case.at <= now and proc is not None:
@@ -192,8 +171,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
     def _check(self, proc: "ThreadProcess", case: _Case, now: float) -> None:
         case.at = now + case.pause
         cpu = cpu_seconds(proc)
-        if case.has_lost_term and not case.is_exempt:
-            case.is_exempt = self._add_exit(proc)
+        case.is_exempt = case.is_exempt or self._node.interruptions.covers(proc.pid)
         if not case.is_reported:
             successors = self._successors(proc, case)
             if case.names and not successors and now - case.died < SUCCESSOR_TIMEOUT:
@@ -206,28 +184,6 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         else:
             case.pause = PAUSES.after(case.pause)
         case.cpu = cpu
-
-    def _add_exit(self, proc: "ThreadProcess") -> bool:
-        """Give a thread its pending exit; return whether that was possible."""
-        pending = PendingExit(proc, proc.turn, package_of_process(proc), proc.reason)
-        with self._watching:
-            if proc.pid not in self._cases or not self._exits.watch_thread(pending, proc):
-                return False
-            self._pending[proc.pid] = proc, pending
-            return True
-
-    def _spent_exits(self) -> "list[tuple[ThreadProcess, PendingExit]]":
-        """Return the pending exits that have been raised, or whose threads have ended."""
-        entries = list(self._pending.values())
-        return [(proc, pending) for proc, pending in entries if pending.is_raised or proc.body_over]
-
-    def _collect_exits(self) -> None:
-        for proc, pending in self._spent_exits():
-            with self._watching:
-                self._exits.cancel(pending)
-                self._pending.pop(proc.pid, None)
-            if pending.is_raised:
-                self._interrupted(proc)
 
     def _interrupt(self, proc: "ThreadProcess", case: _Case) -> None:
         package = package_of_process(proc)
@@ -294,10 +250,6 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             extra=with_report(report),
         )
         self._node.events.emit("orphan", **report)
-
-
-def _forbids(proc: "ThreadProcess") -> bool:
-    return getattr(server_class(proc), "_otpy_interrupt", "once") == "never"
 
 
 def cpu_seconds(proc: "ThreadProcess") -> float | None:

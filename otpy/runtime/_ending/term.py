@@ -19,14 +19,14 @@ pools: until the deadline of the program's stop if there is one, and else as lon
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from logging import WARNING
 from math import inf
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from otpy.runtime._current import THREAD
-from otpy.runtime._ending.deadline import WORK
+from otpy.runtime._ending.deadline import WORK, StopTime
 from otpy.runtime._ending.leftovers import Leftovers
 from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
@@ -36,7 +36,7 @@ from otpy.runtime.process_state import Process, behaviour_of
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_shutdown, is_word
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_demotion, is_shutdown, is_word
 from otpy.terms.signals import DownSignal, ExitSignal, From, UnlinkSignal
 from otpy.terms.texts import shown
 
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
+REACTION_TIME = 0.5  # seconds in which it must have ended its members if one of them blocks
 KILL_TIME = 0.2  # the last seconds of ``orphan_grace``, in which killed members end
 PAUSES = Doubling(0.001, 0.05)  # seconds between two checks of the members that end
 
@@ -105,6 +106,14 @@ class Term:
     def is_lost(self) -> bool:
         """Return whether it has ended in such a way that a successor does not wait."""
         return False
+
+    def has_rival(self) -> bool:
+        """Return whether the node knows that another holder may be at work by now."""
+        return self.is_lost() or is_demotion(self.holder.reason)
+
+    def may_be_listener(self, proc: Process) -> bool:
+        """Return whether a graceful stop may end the loop of a process that works in this term."""
+        return True
 
     def is_left_by(self, proc: Process) -> bool:
         """Return whether ``proc`` held this term, and has since become a follower."""
@@ -201,18 +210,17 @@ class Term:
             self.jobs.add(future)
             future.add_done_callback(self.jobs.discard)
 
-    def end_of_jobs(self) -> float | None:
-        """Return when the stop of the program has no more time for jobs; None without a stop."""
+    def stop_time(self) -> StopTime | None:
+        """Return the time of the program's stop, if that has begun."""
         node = self.holder.node
         above = [x if isinstance(x, Pid) else node.names.whereis(x) for x in self.holder.ancestors]
-        stop = node.deadline.time_of(filter(None, above))
-        return None if stop is None else stop.end_of(WORK)
+        return node.deadline.time_of(filter(None, above))
 
     @property
     def time_to_leave(self) -> float:
         """The seconds for which jobs may keep the holder lingering beyond ``orphan_grace``."""
-        until = self.end_of_jobs() if self.jobs else None
-        return 0.0 if until is None else max(0.0, until - self.holder.node.clock.now())
+        stop = self.stop_time() if self.jobs else None
+        return 0.0 if stop is None else max(0.0, stop.end_of(WORK) - self.holder.node.clock.now())
 
     # The end.
 
@@ -260,6 +268,31 @@ class Term:
     def end(self, done: Callable[[], None]) -> None:
         """End the members; call ``done()`` on the kernel's thread when a successor may begin."""
         self.holder.node.kernel.post(None, _EndOfMembers(self, done).begin)
+
+    def hurry(self) -> None:
+        """See to it that no member blocks for long after a loss, even if the holder is busy."""
+        node = self.holder.node
+        if not node.simulated:
+            node.timers.call_later(REACTION_TIME, self._end_blocking_members)
+
+    def _end_blocking_members(self) -> None:
+        if not (self.holder.alive and self.members and self.has_rival()):
+            return
+        if not any(map(_blocks, self._everybody())):
+            self.hurry()
+            return
+        self.close()
+        self.part()
+        for proc, starter in self.members.copy().items():
+            if starter is self.holder and proc.ending.phase == "running":
+                _signal(starter, proc)
+
+    def _everybody(self) -> Iterator[Process]:
+        """Yield the members, and those of the terms that they hold."""
+        for proc in self.members.copy():
+            yield proc
+            for term in proc.term.held_by(proc) if proc.term is not None else ():
+                yield from term._everybody()
 
     def kill(self) -> None:
         """Kill the members, because their time has expired. The holder gets no exit signal."""
@@ -315,6 +348,12 @@ def check_holder(proc: Process | None) -> None:
     if proc is not None and proc.alive and (innermost := proc.term) is not None:
         for term in innermost.held_by(proc):
             term.check()
+
+
+def _blocks(proc: Process) -> bool:
+    """Return whether a thread is at work outside otpy, and nobody has asked it to stop."""
+    is_thread = proc.kind == "thread" and not behaviour_of(proc).is_internal
+    return is_thread and proc.ending.phase == "running" and proc.runs_elsewhere()
 
 
 def _has_leaving_os_process(proc: Process) -> bool:
@@ -377,7 +416,7 @@ class _EndOfMembers:
         for proc, starter in term.members.copy().items():
             if proc not in self.signalled and (starter is holder or not starter.alive):
                 self.signalled.add(proc)
-                self.signal(starter, proc)
+                _signal(starter, proc)
         now = node.clock.now()
         if now >= self.deadline - min(KILL_TIME, node.orphan_grace / 2):
             term.kill()
@@ -400,7 +439,7 @@ class _EndOfMembers:
         """Return whether to go on waiting for jobs. Report those whose time is over."""
         term, count = self.term, len(self.term.jobs)
         if count and not (term.was_lost or term.is_lost()):
-            if has_time if term.end_of_jobs() is None else term.time_to_leave > 0:
+            if has_time if term.stop_time() is None else term.time_to_leave > 0:
                 return True
             jobs = "1 job" if count == 1 else f"{count} jobs"
             text = (
@@ -410,13 +449,16 @@ class _EndOfMembers:
         term.jobs.clear()
         return False
 
-    def signal(self, starter: Process, proc: Process) -> None:
-        """End a member by its starter's exit signal, or by "shutdown" if that would not do it."""
-        server = proc.server
-        obeys = server is not None and (proc.trap_exit or server.ends_in_order(starter.pid))
-        if not starter.alive and (obeys or not is_word(starter.reason, NORMAL)):
-            proc.submit(ExitSignal(starter.pid, proc.pid, starter.reason, True))
-        elif server is not None:
-            proc.shut_down(starter.pid, self.node.orphan_grace)
-        else:
-            proc.submit(ExitSignal(starter.pid, proc.pid, SHUTDOWN, False))
+
+def _signal(starter: Process, proc: Process) -> None:
+    """End a member by its starter's exit signal, or by "shutdown" if that would not do it."""
+    server, node = proc.server, proc.node
+    obeys = server is not None and (proc.trap_exit or server.ends_in_order(starter.pid))
+    if proc.trap_exit or obeys:
+        node.interruptions.watch_asked(proc, starter.pid, node.orphan_grace)
+    if not starter.alive and (obeys or not is_word(starter.reason, NORMAL)):
+        proc.submit(ExitSignal(starter.pid, proc.pid, starter.reason, True))
+    elif server is not None:
+        proc.shut_down(starter.pid, node.orphan_grace)
+    else:
+        proc.submit(ExitSignal(starter.pid, proc.pid, SHUTDOWN, False))

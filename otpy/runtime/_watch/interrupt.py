@@ -38,7 +38,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy._system.gil import IS_FREE_THREADED
 from otpy.runtime._watch import paused
-from otpy.runtime._watch.loop_places import BACKWARD_JUMPS, loop_places
+from otpy.runtime._watch.loop_places import BACKWARD_JUMPS, item_places, loop_places
 from otpy.runtime._watch.thread_states import call_on_thread
 from otpy.runtime.marks import begins_process, expects_exit, uninterrupted
 from otpy.runtime.reports import function_name, server_class, user_function
@@ -427,6 +427,10 @@ class PendingExit:
         if is_own(frame, self.package) and not _spared(outwards(frame)):
             self.raise_in(frame)
 
+    def stops_at(self, frame: FrameType, at: int) -> bool:
+        """Return whether to raise the exception at an instruction that ``_places_of`` has named."""
+        return at in loop_places(frame.f_code)
+
     def raise_in(self, frame: FrameType) -> None:
         """Raise the exception in a frame of the user, if the process may be ended there."""
         if self.is_raised or self.is_cancelled or self.target.turn != self.turn:
@@ -435,6 +439,10 @@ class PendingExit:
         if self.target.thread is threading.current_thread() and may_end(outwards(frame)):
             self.is_raised = True
             raise exit_class(self.reason)
+
+
+def _places_of(code: CodeType) -> frozenset[int]:
+    return loop_places(code).union(item_places(code))
 
 
 if sys.version_info >= (3, 12):
@@ -461,7 +469,7 @@ if sys.version_info >= (3, 12):
             for frame in pending.own_frames(frames_of(pending.target.thread)):
                 code = frame.f_code
                 if id(code) not in self._places:
-                    self._places[id(code)] = code, loop_places(code)
+                    self._places[id(code)] = code, _places_of(code)
                     MONITORING.set_local_events(tool, code, EVENTS.INSTRUCTION | EVENTS.PY_START)
             return True
 
@@ -491,7 +499,9 @@ if sys.version_info >= (3, 12):
             if places is not None and at not in places:
                 return MONITORING.DISABLE
             if places and (pending := self._exits.get(threading.get_ident())):
-                pending.raise_in(sys._getframe(1))
+                frame = sys._getframe(1)
+                if pending.stops_at(frame, at):
+                    pending.raise_in(frame)
             return None
 
         def _begun(self, code: CodeType, at: int) -> object:
@@ -575,7 +585,7 @@ else:
 
         def watch(self, frames: list[FrameType]) -> None:
             for frame in self.pending.own_frames(frames):
-                frame.f_trace = partial(self._reached, loop_places(frame.f_code))
+                frame.f_trace = partial(self._reached, _places_of(frame.f_code))
                 frame.f_trace_opcodes = True
 
         def install(self, frame: FrameType) -> None:
@@ -595,7 +605,8 @@ else:
                 self.pending.function_begins(frame)
 
         def _reached(self, places: frozenset[int], frame: FrameType, event: str, _: object) -> None:
-            if event == "opcode" and frame.f_lasti in places:
+            at = frame.f_lasti
+            if event == "opcode" and at in places and self.pending.stops_at(frame, at):
                 self.pending.raise_in(frame)
 
 

@@ -7,8 +7,10 @@ there would bypass the ``with`` and ``finally`` around the loop.
 
 import opcode
 import sys
-from types import CodeType
-from typing import Any
+from functools import lru_cache
+from itertools import pairwise
+from types import CodeType, FrameType
+from typing import Any, NamedTuple
 
 # Relies on internals of CPython: ``exception_entries`` in ``dis``, and which jumps the exception
 # table leaves out. If these change, an interruption skips a ``with`` or ``finally``. Check with
@@ -22,16 +24,55 @@ BACKWARD_JUMPS = frozenset(
 FILLERS = ("EXTENDED_ARG", "NOP", "NOT_TAKEN")
 
 
-def loop_places(code: CodeType) -> frozenset[int]:
-    """Return the offset of one such instruction for each backward jump.
+class _Jump(NamedTuple):
+    """A backward jump, and the place at which its loop can be ended."""
 
-    The jump itself is preferred, because a ``try`` within the loop does not catch what it raises.
+    offset: int
+    target: int
+    line: int | None
+    place: int
+
+
+@lru_cache(maxsize=256)
+def loop_places(code: CodeType) -> frozenset[int]:
+    """Return the offset of one such instruction for each backward jump."""
+    return frozenset(jump.place for jump in _jumps(code))
+
+
+def places_around(frame: FrameType) -> frozenset[int]:
+    """Return the places of those loops in which a frame is now."""
+    at, line = frame.f_lasti, frame.f_lineno
+    # The first test of a ``while`` may be a copy that precedes the loop.
+    begun = [jump for jump in _jumps(frame.f_code) if jump.target <= at or jump.line == line]
+    is_in_loop = any(jump.offset >= at for jump in begun)
+    return frozenset(jump.place for jump in begun if is_in_loop)
+
+
+@lru_cache(maxsize=256)
+def item_places(code: CodeType) -> dict[int, int]:
+    """Return the instructions that take the next item of a ``for``, each with that of the wait."""
+    import dis
+
+    steps = pairwise(dis.get_instructions(code))
+    return {taking.offset: step.offset for step, taking in steps if step.opname == "FOR_ITER"}
+
+
+def waits_for_item(frame: FrameType) -> bool:
+    """Return whether a frame waits for the next item of a ``for``."""
+    at = frame.f_lasti
+    return any(wait <= at < taking for taking, wait in item_places(frame.f_code).items())
+
+
+def _jumps(code: CodeType) -> list[_Jump]:
+    """Return the backward jumps of loops.
+
+    The jump itself is the best place, because a ``try`` in the loop does not catch what it raises.
     """
     import dis
 
     bytecode: Any = dis.Bytecode(code)
     covered = {at for entry in bytecode.exception_entries for at in range(entry.start, entry.end)}
-    places: set[int] = set()
+    jumps: list[_Jump] = []
     was_covered = False  # whether the table has the last instruction that was no jump
     follows_condition = False
     for step in bytecode:
@@ -39,17 +80,18 @@ def loop_places(code: CodeType) -> frozenset[int]:
         if step.opcode in BACKWARD_JUMPS and not _leaves_handler(step, bytecode.exception_entries):
             has_handler = is_covered or (follows_condition and was_covered)
             if step.opname == "JUMP_BACKWARD" and is_covered == has_handler:
-                places.add(_with_prefix(code, step.offset))
+                place = _with_prefix(code, step.offset)
             elif has_handler:
-                places.add(min(at for at in covered if at >= step.argval))
+                place = min(at for at in covered if at >= step.argval)
             else:
-                places.add(step.argval)
+                place = step.argval
+            jumps.append(_Jump(step.offset, step.argval, step.positions.lineno, place))
         elif step.opname.startswith("POP_JUMP"):
             follows_condition = True
         elif step.opname not in FILLERS:
             was_covered = is_covered
             follows_condition = False
-    return frozenset(places)
+    return jumps
 
 
 def _leaves_handler(jump: Any, entries: list[Any]) -> bool:

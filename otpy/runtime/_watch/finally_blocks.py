@@ -1,0 +1,50 @@
+"""Which lines of a function are in a ``finally`` block, read from its bytecode.
+
+The compiler copies such a block to each way out of its ``try``, and marks none of the copies. But
+one copy is an exception handler, and all copies have the same lines.
+"""
+
+from functools import lru_cache
+from itertools import pairwise
+from types import CodeType
+from typing import Any
+
+# Relies on internals of CPython: ``exception_entries`` in ``dis``, and how handlers begin. If these
+# change, a ``finally`` block may be interrupted. Check with tests/runtime/test_finally_blocks.py.
+
+BEGIN_OTHER_HANDLERS = ("WITH_EXCEPT_START", "POP_TOP")  # of a ``with``, and of a bare ``except``
+MATCHES = ("CHECK_EXC_MATCH", "CHECK_EG_MATCH")
+
+
+@lru_cache(maxsize=256)
+def finally_lines(code: CodeType) -> frozenset[int]:
+    """Return the numbers of the lines that belong to a ``finally`` block."""
+    import dis
+
+    bytecode: Any = dis.Bytecode(code)
+    steps = list(bytecode)
+    handlers: dict[int, int] = {
+        at: entry.target
+        for entry in bytecode.exception_entries
+        for at in range(entry.start, entry.end)
+    }
+
+    # The body of each handler has a handler of its own, which therefore identifies that body.
+    bodies = {
+        handlers.get(first.offset): first.offset
+        for first, second in pairwise(steps)
+        if first.opname == "PUSH_EXC_INFO" and second.opname not in BEGIN_OTHER_HANDLERS
+    }
+    for step in steps:
+        if step.opname in MATCHES:
+            bodies.pop(handlers.get(step.offset), None)
+
+    def is_in_body(at: int) -> bool:
+        while at in handlers:
+            if bodies.get(handlers[at], at) != at:  # the ``try`` leads here through the beginning
+                return True
+            at = handlers[at]
+        return False
+
+    lines = (step.positions.lineno for step in steps if is_in_body(step.offset))
+    return frozenset(filter(None, lines))
