@@ -89,8 +89,10 @@ class Command(
 
         class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30, restart="transient"): ...
 
-    With such a signal, a script must start its program with ``exec``. A shell that gets SIGINT goes
-    on waiting for its program, which thus gets no signal until it is killed.
+    A shell that gets SIGINT or SIGQUIT goes on waiting for its program. So on Linux, otpy sends
+    these signals to a script's foreground job too, as a terminal does. A program that the script
+    has started with ``&`` gets the signal from the script's own ``trap``, or once the script has
+    ended. On macOS, start your program with ``exec``.
 
     On Linux, otpy also finds the programs that have begun a session of their own, and logs an error
     with the pid of each that it could not kill. In a stop, such programs get the signal once the

@@ -6,8 +6,9 @@ It does not exit while one of those runs, because the fork server could then no 
 
 A stop begins with ``INTERRUPT_SIGNAL``, from the node, or from the fork server if the node is dead
 or frozen. The stop signal then goes to the program alone, because a Celery worker, for example,
-loses its job if its helpers get the signal too. Any other process gets the signal when the program
-and its own parent have ended. Each gets it once, however often the stop is requested.
+loses its job if its helpers get the signal too. Only a shell's foreground job gets SIGINT or
+SIGQUIT with the shell, as from a terminal. Any other process gets the signal when the program and
+its own parent have ended. Each gets it once, however often the stop is requested.
 """
 
 import os
@@ -20,7 +21,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from otpy._system import descendants, kernel, processes
+from otpy._system import descendants, kernel, processes, shells
 from otpy._system.signals import stop_signals
 from otpy.peer import _surroundings
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
@@ -105,10 +106,14 @@ class CommandParent(Side):
         self._wait(0.0)
 
     def _pass_stop_on(self, pids: set[int]) -> None:
-        if self._is_stopping:
-            for pid in pids - self._signalled:
-                self._signalled.add(pid)
-                descendants.send(pid, self._stop_signal)  # a sweep names those that refuse it
+        if not self._is_stopping:
+            return
+        due = list(pids - self._signalled)
+        if self._stop_signal in shells.KEY_SIGNALS:
+            due += [job for pid in due for job in shells.foreground_of(pid)]
+        for pid in due:
+            self._signalled.add(pid)
+            descendants.send(pid, self._stop_signal)  # a sweep names those that refuse it
 
     def _wait(self, seconds: float) -> None:
         """Wait for a signal, and reap the children that have ended."""

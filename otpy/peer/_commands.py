@@ -3,8 +3,6 @@
 The child starts the program, passes a stop on, and reports the end (``_command_parent.py``).
 """
 
-import os
-import signal
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -20,7 +18,6 @@ from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
 
 USE_EXEC = "if it is a script, start its program with exec, because a shell passes no signal on"
-SHELLS = ("ash", "bash", "dash", "ksh", "sh", "zsh")
 
 
 class Exit(NamedTuple):
@@ -80,18 +77,6 @@ def forward(node: Node, number: int) -> None:
             LOG.info("passed %s on to `%s`", name, program.command)
         else:
             LOG.warning("`%s` did not get %s: it runs as another user", program.command, name)
-
-
-def report_waiting_shells(node: Node) -> None:
-    """Warn of each shell that has outlasted a stop by SIGINT, which it does not pass on."""
-    for program, pid in _running(node):
-        if program.stop_signal == signal.SIGINT and _is_shell(pid):
-            LOG.warning("`%s` has not stopped on SIGINT; %s", program.command, USE_EXEC)
-
-
-def _is_shell(pid: int) -> bool:
-    executable, _, _ = descendants.command_line(pid).partition(" ")
-    return os.path.basename(executable) in SHELLS
 
 
 def _running(node: Node) -> list[tuple[Program, int]]:

@@ -140,17 +140,33 @@ def test_the_log_records_a_forwarded_signal(start, journal):
     assert finish(copy, journal) == ["HUP", "TERM"]
 
 
-@pytest.mark.parametrize(
-    ("script", "is_advised"),
-    [('"$@"; true', True), ('exec "$@"', False)],
-    ids=["without exec", "slow program"],
-)
-def test_a_shell_that_outlasts_sigint_is_advised_to_use_exec(hosts, journal, script, is_advised):
-    program = ["sh", "-c", script, "sh", PYTHON, "-S", "-c", RECORDS, journal.path]
-    copy = hosts.lead("a", "job", "--stop-signal=INT", "--shutdown=1", "--", *program)
-    eventually(journal.pids, timeout=60)
+TRAP = "trap 'sleep 0.2; kill -INT $job; sleep 0.2; echo has $done' INT"
+FORWARDS = f'done=forwarded; {TRAP}; "$@" & job=$!; wait; wait'
+SCRIPTS = {
+    "without exec": '"$@"; true',
+    "with a trap": 'trap "echo stopped" INT; "$@"; true',
+    "in a subshell": '("$@"; true); true',
+    "forwarding": FORWARDS,
+    "forwarding to a pipeline": FORWARDS.replace('"$@"', 'true | "$@"'),
+    "forwarding to a program that resets signals": FORWARDS.replace(
+        '"$@"', 'env --default-signal "$@"'
+    ),
+}
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_the_program_of_a_script_gets_sigint_once(hosts, journal, shell, script):
+    program = [shell, "-c", SCRIPTS[script], shell, PYTHON, "-S", "-c", RECORDS, journal.path]
+    copy = hosts.lead("a", "job", "--stop-signal=INT", "--shutdown=60", "--", *program)
+    [pid] = eventually(journal.pids, timeout=60)
     copy.prints(STARTED).process.terminate()
-    assert ("start its program with exec" in copy.ends(code=4)) is is_advised
+    arrives(journal, "INT")
+    if script.startswith("forwarding"):
+        copy.prints("has forwarded")
+    send("ALRM", pid)
+    copy.ends(code=0)
+    assert journal.events()[1:] == ["INT"]
 
 
 def test_a_signal_that_is_not_forwarded_keeps_its_meaning(start):

@@ -113,10 +113,6 @@ class LeadProgram(Program):
             error = NodeNameTaken(str(error).removesuffix(FOR_WEB_WORKERS))
         return super()._failed(error)
 
-    def kill_late(self, node: Node) -> None:
-        isolation.commands().report_waiting_shells(node)
-        super().kill_late(node)
-
     def leave(self, node: Node) -> None:
         """Also prevent a restart of the program, which may have got the same signal as otpy."""
         super().leave(node)
