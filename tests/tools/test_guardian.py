@@ -89,7 +89,7 @@ def test_run_05_a_signal_to_every_process_counts_once(run, nodes):
 
 @pytest.mark.parametrize(
     ("second", "after", "count"),
-    [(signal.SIGTERM, 0.001, 1), (signal.SIGTERM, 0.3, 2), (signal.SIGINT, 0.001, 2)],
+    [(signal.SIGTERM, 0.001, 1), (signal.SIGTERM, 0.3, 1), (signal.SIGINT, 0.001, 2)],
 )
 def test_run_05_the_two_signals_of_the_command_timeout_count_once(second, after, count):
     requests = StopRequests()
@@ -101,10 +101,10 @@ def test_run_05_the_two_signals_of_the_command_timeout_count_once(second, after,
 def test_run_07_the_same_signal_again_ends_at_once_and_is_logged(run):
     program = run("shop:unstoppable", "--shutdown", "60")
     program.until(UP)
-    eventually(lambda: program.child.terminate() or program.child.poll(), 30.0)
+    eventually(lambda: program.child.send_signal(signal.SIGINT) or program.child.poll(), 30.0)
     # A further signal may end the guardian while it exits, which a shell shows as the same code.
-    assert program.end() in (128 + signal.SIGTERM, -signal.SIGTERM)
-    assert program.lines[-1] == "otpy run: killed at once because of SIGTERM, the second signal"
+    assert program.end() in (128 + signal.SIGINT, -signal.SIGINT)
+    assert program.lines[-1] == "otpy run: killed at once because of SIGINT, the second signal"
 
 
 def test_a_signal_to_a_guardian_that_exits_adds_nothing_to_the_last_line(run):

@@ -111,8 +111,9 @@ class Unguarded(Pipe):
             if number == QUIT:
                 _exit(128 + number, "killed at once because of SIGQUIT")
             if number in STOPS:
+                if not self._asked.count:
+                    self._allow(self._budget)
                 self._asked.add(number, clocks.monotonic())
-                self._allow(self._budget)
             if self._asked.count > 1:
                 name = signal.Signals(number).name
                 _exit(128 + number, f"killed at once because of {name}, the second signal")

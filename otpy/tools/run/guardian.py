@@ -3,7 +3,7 @@
 A program cannot answer a signal while C code holds the interpreter's lock. The guardian runs no
 user code, so it always can:
 
-- It ends the program at a second signal, at SIGQUIT, and when a stop takes too long.
+- It ends the program at a second signal other than SIGTERM, at SIGQUIT, and when a stop is late.
 - With ``--nodes N`` it runs N programs, and starts one that dies again.
 - It passes on what the programs report to systemd, which listens to the first process only.
 - When systemd's watchdog fires, it names the code that hangs; see ``_hangs.py``.

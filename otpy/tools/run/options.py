@@ -58,8 +58,9 @@ exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error
 3 it did not start, 4 the stop cut work short or lost data, 5 because of --exit-on-orphan,
 128+N ended at once by signal N.
 
-A second signal, or SIGQUIT, ends the program at once; the same signal again within 0.25 s is
-ignored. SIGUSR1 writes what each process is doing to stderr. A child that hangs in init is
+SIGQUIT, or SIGINT during a stop, ends the program at once; a SIGINT within 0.25 s of another is
+ignored, and so is a further SIGTERM.
+SIGUSR1 writes what each process is doing to stderr. A child that hangs in init is
 killed 2 s before --shutdown is over, so that the others have time to stop.
 
 With --nodes, a node that dies is restarted after a second. If one dies more than 3 times in a

@@ -35,6 +35,7 @@ class StopRequests:
     """The number of requests to stop that one process has received.
 
     ``timeout`` sends its signal to the process and then to the group, which is one request.
+    SIGTERM never counts as a second request, because platforms and wrappers repeat it.
     """
 
     def __init__(self) -> None:
@@ -43,6 +44,8 @@ class StopRequests:
 
     def add(self, number: int, now: float) -> None:
         """Count a signal, unless it repeats the last one at once."""
+        if self.count and number == signal.SIGTERM:
+            return
         if number != self._last or now - self._at >= REPEAT_TIME:
             self.count += 1
             self._last, self._at = number, now
