@@ -19,7 +19,11 @@ from otpy._system.signals import described
 from otpy.behaviours import isolation
 from otpy.behaviours._callback_module import ProcessOptions
 from otpy.behaviours.child_spec import ChildSpec, check_keys, of_class
+from otpy.election._elector import ElectedTerm
+from otpy.election._fence.mark import Mark
+from otpy.election._fence.sweep import session_name
 from otpy.runtime._current import current
+from otpy.runtime._ending.origins import current_terms
 from otpy.runtime.logger import logger
 from otpy.runtime.reports import Reporting, facts, note_crash, with_report
 from otpy.task._process import Task, start
@@ -32,6 +36,7 @@ from otpy.terms.texts import shown, text_of, type_name
 from otpy.terms.values import UNSET, is_list, is_mapping, is_tuple
 
 LOG = logger("otpy.task")
+SESSION_VARIABLE = "PGAPPNAME"
 TOKEN_VARIABLE = "OTPY_TOKEN"
 # A program that starts a node of its own, or reports to systemd, must not pass for this node.
 NODE_VARIABLES = (
@@ -110,8 +115,13 @@ class Command(
 
     **Elections.** With ``supervisor.child_spec((Command, [...]), election=...)`` the program runs
     on one node at a time, under the rules for an isolated ``Task``. If the election has a fencing
-    token, the program finds it in the variable ``OTPY_TOKEN``. ``election.fence`` does not cover a
-    command.
+    token, the program finds it in the variable ``OTPY_TOKEN``.
+
+    A statement goes on in the database when its program is killed. So if the election is held in
+    PostgreSQL, otpy puts a name for it at the beginning of ``PGAPPNAME``, and each new leader first
+    ends the transactions that sessions with this name have open in that database. That misses a
+    program which sets its own ``application_name``, or whose driver ignores the variable, as
+    asyncpg and JDBC do. Unlike the fence, it does not refuse a transaction that begins later.
 
     If the node is killed, a program under a lease gets its stop signal, and SIGKILL after a tenth
     of the lease or half a second, whichever is less, but never after the lease has expired. If the
@@ -255,6 +265,7 @@ class Invocation(NamedTuple):
     ) -> tuple[int, bool]:
         """Run the program; return its code, and whether it has left other programs behind."""
         env = {**_inherited_variables(), **self.env, **_token_variable()}
+        env |= _session_variable(env)
         ended: tuple[int, bool] = isolation.commands().run(
             self.title, self.args, env, self.cwd, stop, on_exit
         )
@@ -313,6 +324,14 @@ def _refuse(text: str) -> NoReturn:
 def _inherited_variables() -> dict[str, str]:
     hidden = (*NODE_VARIABLES, TOKEN_VARIABLE)
     return {name: value for name, value in os.environ.items() if name not in hidden}
+
+
+def _session_variable(env: Mapping[str, str]) -> dict[str, str]:
+    """Name the program's sessions in PostgreSQL, so that a successor can end their transactions."""
+    fences = [term.fence for term in current_terms() if isinstance(term, ElectedTerm)]
+    names = [session_name(fence) for fence in fences if isinstance(fence, Mark)]
+    own = env.get(SESSION_VARIABLE, "")  # it comes last, because the server keeps only 63 bytes
+    return {SESSION_VARIABLE: " ".join([*names, own]).rstrip()} if names else {}
 
 
 def _token_variable() -> dict[str, str]:

@@ -4,6 +4,9 @@ The candidate first lists the marked transactions, and then confirms that it sti
 The list therefore cannot include a transaction of a later term. A connection is terminated only if
 it is still in the listed transaction, so a request that arrives late, for example after a freeze,
 does no harm.
+
+otpy cannot mark the transactions of another program, such as that of ``otpy lead``. It names that
+program's sessions instead, and any transaction in such a session counts as marked.
 """
 
 import time
@@ -21,9 +24,15 @@ Ask = Callable[..., list[list[Any]]]  # runs SQL, and takes its parameters as ke
 PAUSES = Doubling(0.002, 0.1)  # seconds between two checks whether the connections have ended
 
 MARKED: Final = """
-FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ShareLock' AND objsubid = 1
-AND (classid::bigint << 32 | objid::bigint) = %(lock)s
-AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+FROM pg_locks, (SELECT oid AS here FROM pg_database WHERE datname = current_database()) AS d
+WHERE (
+    locktype = 'advisory' AND mode = 'ShareLock' AND objsubid = 1 AND database = here
+    AND (classid::bigint << 32 | objid::bigint) = %(lock)s
+    OR virtualxid = virtualtransaction AND pid <> pg_backend_pid() AND pid IN (
+        SELECT a.pid FROM pg_stat_get_activity(NULL) AS a
+        WHERE datid = here AND strpos(application_name, 'otpy-' || to_hex(%(lock)s::bigint)) > 0
+    )
+)
 """
 LIST: Final = f"""
 SELECT virtualtransaction, pid {MARKED};
@@ -43,6 +52,11 @@ RIGHT_TO_LIST = "GRANT SELECT ON pg_locks, pg_database TO the role of the electi
 
 class StillOpen(Exception):
     """A transaction of an earlier leader is still open. The message has the cause and remedy."""
+
+
+def session_name(mark: Mark) -> str:
+    """Return what the ``application_name`` of a command's sessions must contain."""
+    return f"otpy-{mark.lock:x}"
 
 
 def sweep(ask: Ask, mark: Mark, until: float) -> Mark | None:
