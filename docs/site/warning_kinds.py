@@ -256,15 +256,6 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="Change the setting as the message says.",
     ),
-    "url_as_election_name": Kind(
-        loggers=("otpy.election",),
-        quote="the first argument is the name, not the URL",
-        cause=(
-            "The first argument of `election.Postgres` looks like a URL, but otpy takes it as the "
-            "name of the election."
-        ),
-        remedy="Pass a name first, and the URL as `url=`.",
-    ),
     "work_outlives_term": Kind(
         loggers=("otpy.process",),
         quote="but otpy cannot stop what has begun during it",
