@@ -147,13 +147,19 @@ class Connection(psycopg.Connection[Row]):
             return result
 
     def ask(
-        self, statements: LiteralString, values: Mapping[str, Any], until: float, *more: str
+        self,
+        statements: LiteralString,
+        values: Mapping[str, Any],
+        until: float,
+        *more: str,
+        may_stay_open: bool = False,
     ) -> list[list[Row]]:
         """Send statements in one message, as one transaction, and return each result set.
 
         ``more`` are further statements whose values are already inlined. They are passed separately
         so that psycopg can cache its parse of ``statements``. The connection is closed if the
-        statements have not finished by ``until``.
+        statements have not finished by ``until``, or have left a transaction open without
+        ``may_stay_open``.
         """
         self.until = until
         try:
@@ -168,7 +174,10 @@ class Connection(psycopg.Connection[Row]):
                 raise query.error or TimeoutError("no answer in time")
             return results
         finally:
-            if self.pgconn.transaction_status != IDLE:
+            status = self.pgconn.transaction_status
+            if status != IDLE and not (
+                may_stay_open and status == psycopg.pq.TransactionStatus.INTRANS
+            ):
                 self.close()
 
     def _bound(self, sql: LiteralString, values: Mapping[str, Any], encoding: str) -> list[bytes]:

@@ -6,11 +6,10 @@ function also runs under a lock that lasts as long as a connection. The rules:
 - The lock is first taken in a term, so that only the leader has a connection for it.
 - It is released when the function has returned, or else when all code of the term has stopped. That
   may be after the node's own stop, so a plain thread keeps it, and no process owns the socket.
-- The thread polls, and opens no transaction. ``CREATE INDEX CONCURRENTLY`` would deadlock with a
-  statement that waits for the lock.
+- The thread polls. ``CREATE INDEX CONCURRENTLY`` would deadlock with a statement that waits.
 - The server ends a session that is silent for ``SILENCE_LIMIT``. The client never does so earlier.
-- Nothing is set or locked in a session that may be a pooler's, where it would outlive the client.
-- If no lock can be had although the election works, the function runs without one.
+- Nothing is set or locked in a pooler's session in such a way that it would outlive the client.
+- If the server has no lock to give although the election works, the function runs without one.
 """
 
 import hashlib
@@ -39,7 +38,10 @@ REQUEST_TIMEOUT = 5.0  # seconds for a request, unless giving it up would lose t
 # Seconds of failures after which the function runs without the lock. An outage of the whole store
 # ends a term with the default ttl earlier.
 FAILURE_LIMIT = 8.0
-NOT_OWN = "the connection leads to a pooler or proxy, which might keep the lock"
+
+
+class BehindProxy(StoreRefused):
+    """A proxy rules the lock out, although the server itself would grant it."""
 
 
 class LockSession(ABC):
@@ -55,7 +57,7 @@ class LockSession(ABC):
 
     @abstractmethod
     def prepare(self, until: float, silence_limit: int) -> None:
-        """Make sure that no other client gets this session, and then set its time limits."""
+        """Find out whether other clients share this session, and set its time limits."""
 
     @abstractmethod
     def try_lock(self, until: float) -> str | None:
@@ -118,6 +120,13 @@ class MustWait:
     cause: str
 
 
+@dataclass(frozen=True, slots=True)
+class MustNotBegin:
+    """A keeper has found that the election's address rules a lock out."""
+
+    cause: str
+
+
 class LockKeeper:
     """The thread that has the lock for one term. It sends its messages to the term's holder."""
 
@@ -147,6 +156,8 @@ class LockKeeper:
             self.node.delivery.put_message(self.term.holder.pid, MayBegin(self.term))
             if self.term.has_lock:
                 self._hold()
+        except BehindProxy as error:
+            self.node.delivery.put_message(self.term.holder.pid, MustNotBegin(str(error)))
         finally:
             if self._session is not None and self.term.has_lock:
                 with suppress(StoreError):  # the end of the session releases it, too
@@ -160,6 +171,8 @@ class LockKeeper:
         while self._is_needed():
             try:
                 holder = self._try_lock()
+            except BehindProxy:
+                raise
             except StoreError as error:
                 cause = f"its lock cannot be taken: {error}"
                 is_lasting = isinstance(error, StoreRefused) or clocks.monotonic() > give_up_at

@@ -3,6 +3,10 @@
 A server names the session in its greeting. A pooler must invent that name, because it has not
 chosen a session yet. So a session is otpy's own if a statement runs in the one that was named.
 
+Behind a pooler of PostgreSQL, the lock belongs to a transaction, for which the pooler reserves a
+session. That transaction must never have a snapshot while it has the lock, because ``CREATE INDEX
+CONCURRENTLY`` would wait for its end. So it is READ COMMITTED, and its sign of life is a ``SET``.
+
 Statements go straight to the connection, because a ``Dialer`` would replace a lost one silently.
 """
 
@@ -12,7 +16,7 @@ from typing import Any, Final, LiteralString
 from otpy._stores.address import Url
 from otpy._stores.mysql_driver import primary_of
 from otpy._stores.postgres_driver import database_of
-from otpy.election._lock import NOT_OWN, LockSession, lock_number
+from otpy.election._lock import BehindProxy, LockSession, lock_number
 from otpy.terms.errors import StoreError, StoreRefused
 
 # The session, and the schema in which the role finds the election.
@@ -34,6 +38,12 @@ SELECT set_config(name, wanted::text, false) FROM pg_settings JOIN (VALUES
     ('tcp_keepalives_count', %(seconds)s)
 ) AS limits (name, wanted) USING (name)
 """
+POOLED_LOCK: Final = """
+BEGIN ISOLATION LEVEL READ COMMITTED;
+SELECT pg_try_advisory_xact_lock(%(lock)s);
+SELECT set_config(name, '0', true) FROM pg_settings WHERE name = 'transaction_timeout';
+"""
+POOLED_PING: Final = "SET LOCAL idle_in_transaction_session_timeout = %(milliseconds)s"
 POSTGRES_HOLDER: Final = """
 SELECT pid, host(client_addr) FROM pg_locks JOIN pg_stat_activity USING (pid)
 WHERE locktype = 'advisory' AND granted AND datname = current_database()
@@ -50,6 +60,8 @@ class PostgresLockSession(LockSession):
         self.schema = schema
         self.name = name
         self.lock = 0
+        self.is_pooled = False
+        self.silence_limit = 0
 
     def connect(self, until: float) -> socket.socket:
         self.connection = self.database.connected(until)
@@ -57,17 +69,20 @@ class PostgresLockSession(LockSession):
 
     def prepare(self, until: float, silence_limit: int) -> None:
         ((pid, schema),) = self._ask(POSTGRES_SESSION, until)
-        if pid != self.connection.info.backend_pid:
-            raise StoreRefused(
-                f"{NOT_OWN}; give the election the address of the server itself, as in "
-                "Postgres(..., direct=URL)"
-            )
+        self.is_pooled = pid != self.connection.info.backend_pid
+        self.silence_limit = silence_limit
         self.lock = lock_number(self.schema or schema, self.name)
-        self._ask(POSTGRES_LIMITS, until, seconds=silence_limit)
+        if not self.is_pooled:
+            self._ask(POSTGRES_LIMITS, until, seconds=silence_limit)
 
     def try_lock(self, until: float) -> str | None:
-        if self._ask("SELECT pg_try_advisory_lock(%(lock)s)", until) == [(True,)]:
+        statement = POOLED_LOCK if self.is_pooled else "SELECT pg_try_advisory_lock(%(lock)s)"
+        if self._ask(statement, until) == [(True,)]:
+            if self.is_pooled:
+                self.ping(until)  # this sets the limit
             return None
+        if self.is_pooled:
+            self.unlock(until)
         try:
             holders = self._ask(POSTGRES_HOLDER, until)
         except StoreError:
@@ -78,10 +93,11 @@ class PostgresLockSession(LockSession):
         return f"PostgreSQL's backend {pid}" + (f" for the host {host}" if host else "")
 
     def ping(self, until: float) -> None:
-        self._ask("SELECT 1", until)
+        statement = POOLED_PING if self.is_pooled else "SELECT 1"
+        self._ask(statement, until, milliseconds=1000 * self.silence_limit)
 
     def unlock(self, until: float) -> None:
-        self._ask("SELECT pg_advisory_unlock(%(lock)s)", until)
+        self._ask("ROLLBACK" if self.is_pooled else "SELECT pg_advisory_unlock(%(lock)s)", until)
 
     def close(self) -> None:
         self.database.close()
@@ -91,11 +107,13 @@ class PostgresLockSession(LockSession):
 
         from otpy._stores.postgres_connection import LASTING
 
+        values["lock"] = self.lock
         try:
-            return self.connection.ask(statement, {"lock": self.lock, **values}, until)[0]
+            results = self.connection.ask(statement, values, until, may_stay_open=self.is_pooled)
         except (psycopg.Error, TimeoutError) as error:
             kind = StoreRefused if isinstance(error, LASTING) else StoreError
             raise kind(f"PostgreSQL: {error}") from None
+        return results[0] if results else []
 
 
 class MySQLLockSession(LockSession):
@@ -119,7 +137,10 @@ class MySQLLockSession(LockSession):
         named: int = self.connection.thread_id()  # type: ignore[no-untyped-call,unused-ignore]
         # A proxy may answer a plain "SELECT CONNECTION_ID()" by itself.
         if self._ask(f"SELECT {named} = CONNECTION_ID()", until) != [(1,)]:
-            raise StoreRefused(f"{NOT_OWN}; give the election the address of the server itself")
+            raise BehindProxy(
+                "its connection to MySQL leads to a proxy, which might keep its lock for ever; "
+                "give its election the address of the server itself"
+            )
         self._ask(f"SET SESSION wait_timeout = {silence_limit}", until)
 
     def try_lock(self, until: float) -> str | None:

@@ -11,7 +11,7 @@ from otpy.behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, S
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import IGNORE, Ignore, Stop
 from otpy.election._child import ChildCandidate, check_election
-from otpy.election._lock import LockKeeper, MayBegin, MustWait, WithLock, has_code
+from otpy.election._lock import LockKeeper, MayBegin, MustNotBegin, MustWait, WithLock, has_code
 from otpy.election._messages import Resign
 from otpy.election._reports import LOG
 from otpy.election._requests import look_up
@@ -71,9 +71,11 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
       the database's settings limit that time, such as ``idle_in_transaction_session_timeout``.
     - A restart of the database releases the lock. The node logs a warning and takes the lock again,
       but if the node has lost its term, another node may be faster.
-    - Behind a connection pooler, or if the database refuses the lock or the connection for it, the
-      node logs a warning and runs the function without the lock. To bypass a pooler, give
-      ``in_database`` or ``Postgres`` the database's own URL as ``direct``.
+    - Behind a pooler of PostgreSQL, the lock is held by an idle transaction, which takes one of the
+      pool's connections. Give the election the database's own URL as ``direct`` to avoid that.
+      Behind a proxy of MySQL that shares sessions, the start fails.
+    - If the database refuses the lock or the connection for it, the node logs a warning and runs
+      the function without the lock.
 
     Raises ``BadArgument`` for an invalid argument.
     """
@@ -123,6 +125,8 @@ class Turn(ChildCandidate):
             case MustWait(term, cause):
                 if not term.is_over:
                     self.report_wait(cause)
+            case MustNotBegin(cause):
+                return Stop(("election_refused", f"{self.function} cannot run, because {cause}"))
             case str() if message == FIND_CAUSE:
                 process.send_after(process.self_pid(), FIND_CAUSE, CAUSE_INTERVAL)
                 if state.pid is None:

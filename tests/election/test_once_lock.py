@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from otpy import Postgres, election, process
+from otpy import Postgres, StartError, election, process, supervisor
 from otpy.election import _lock
 from otpy.testing import eventually
 from tests.election.migrating import Migration, cause
@@ -159,29 +159,38 @@ def test_a_copy_of_the_socket_as_in_a_forked_child_keeps_no_lock(node, server, c
 
 @only_postgres
 @pytest.mark.parametrize("is_direct", [False, True])
-def test_no_lock_is_taken_through_a_pooler(nodes, migrations, server, chosen, is_direct, caplog):
-    migration = migrations[0]
+def test_the_lock_works_through_a_pooler(nodes, migrations, server, chosen, is_direct, caplog):
+    first, second = migrations
     with closing(Pooler(server, "transaction")) as pooler:
-        direct = server.url() if is_direct else None
-        migration.start(nodes[0], Postgres(chosen.name, pooler.url(), direct=direct))
-        eventually(lambda: migration.runs)
-        assert bool(holder(server, chosen)) == is_direct
-        assert ("runs without a lock" in caplog.text) != is_direct
-        migration.may_end.set()
-        eventually(migration.has_started.is_set)
+        pooled = Postgres(chosen.name, pooler.url(), direct=server.url() if is_direct else None)
+        first.start(nodes[0], pooled)
+        eventually(lambda: first.runs)
+        session = holder(server, chosen)
+        server.sql(f"CREATE TABLE orders_{session} (id int)")
+        server.sql(f"CREATE INDEX CONCURRENTLY ON orders_{session} (id)")
+        second.start(nodes[1], pooled)
+        server.sql("UPDATE otpy_elections SET candidate = '', until = now()")
+        until(lambda: f"backend {session}" in cause(nodes[1]))
+        assert not second.runs
+        for migration in migrations:
+            migration.may_end.set()
+        until(lambda: first.has_started.is_set() and second.has_started.is_set())
         until(lambda: not server.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
-        assert pooler.sql("SHOW idle_session_timeout") == [("0",)]
+        assert "without a lock" not in caplog.text
+        for setting in ("idle_session_timeout", "idle_in_transaction_session_timeout"):
+            assert pooler.sql(f"SHOW {setting}") == [("0",)]
 
 
 @pytest.mark.parametrize("server", ["mariadb"], indirect=True)
-def test_no_lock_is_taken_in_a_session_that_the_greeting_has_not_named(
-    nodes, migrations, server, chosen, monkeypatch, caplog
+def test_a_session_that_the_greeting_has_not_named_is_refused(
+    node, migrations, server, chosen, monkeypatch
 ):
     monkeypatch.setattr("pymysql.Connection.thread_id", lambda _: 10**9)
-    migrations[0].start(nodes[0], chosen)
-    eventually(lambda: migrations[0].runs)
+    process.flag(trap_exit=True)
+    with pytest.raises(StartError, match="the address of the server itself"):
+        supervisor.start_link([election.once(chosen, migrations[0].plain)])
+    assert not migrations[0].runs
     assert holder(server, chosen) is None
-    assert "pooler or proxy" in caplog.text
 
 
 @only_postgres
