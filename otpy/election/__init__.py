@@ -46,10 +46,8 @@ time. Only for the OS process of isolated code does the successor wait until it 
 
 When a leader loses its term involuntarily, as in a split, the successor cannot wait for it. The old
 leader gets no more ticks, and a ``Leader`` runs ``surrendered`` as soon as its current callback has
-returned. But your polling task may continue beside the successor for 6 seconds, or even longer if
-it blocks. If that would do harm, check ``lease.valid()`` before each step, and protect your
-database with ``election.fence``. otpy does interrupt a child that loops around ``time.sleep``, but
-only about 10 seconds after a lost lease, and such a loop delays every stop of your program.
+returned. Other blocking code of the term is interrupted within a second, but not while it is inside
+a library's call or cleans up. If that would do harm, check ``lease.valid()`` before each step.
 
 otpy does not stop the threads, asyncio tasks and asyncio timers that your code starts, so stop them
 yourself, for example in a ``finally`` block. If an elected child or a ``Leader`` has ended, and an

@@ -183,9 +183,17 @@ def test_the_code_of_a_holder_is_interrupted_when_its_name_is_lost(feed, kind, n
     assert process.alive(top)
 
 
+FEEDS = []  # a horde's child specification cannot contain an object
+
+
+def listen_to_last_feed():
+    FEEDS.pop().busy()
+
+
 def test_the_child_of_a_horde_is_interrupted_when_it_loses_a_conflict(feed):
     supervisor.start_link([horde.dynamic_supervisor.child_spec(name="feeds")])
-    pid = horde.dynamic_supervisor.start_child("feeds", (Task, feed.busy))
+    FEEDS.append(feed)
+    pid = horde.dynamic_supervisor.start_child("feeds", (Task, listen_to_last_feed))
     eventually(lambda: feed.pids)
     process.exit(pid, ("name_conflict", ("feed", None), "registry", self_pid()))
     eventually(lambda: feed.cleaned, timeout=SOON)

@@ -685,6 +685,12 @@ def test_bad_options_are_refused(options, expected):
         Postgres(**{"name": "warmer", **options})
 
 
+def test_a_url_is_refused_as_the_name():
+    with pytest.raises(BadArgument, match="this is a URL") as refused:
+        Postgres("postgresql://me:secret@127.0.0.1/db")
+    assert "secret" not in str(refused.value)
+
+
 def test_a_url_that_is_refused_does_not_show_its_password():
     with pytest.raises(BadArgument) as refused:
         Postgres("warmer", "postgresql://me:secret@[::1/db")

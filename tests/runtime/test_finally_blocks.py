@@ -45,6 +45,8 @@ def grouped(work, lock):
 def test_exactly_the_lines_of_finally_blocks_are_found():
     functions = {}
     exec(SOURCE, functions)
-    found = {line for name in ("run", "grouped") for line in finally_lines(functions[name].__code__)}
+    found = {
+        line for name in ("run", "grouped") for line in finally_lines(functions[name].__code__)
+    }
     lines = enumerate(SOURCE.splitlines(), 1)
     assert found - {18} == {number for number, line in lines if line.endswith("# finally")}

@@ -23,7 +23,7 @@ from math import inf
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from otpy.runtime._ending.deadline import RECORDING, WORK, StopTime
+from otpy.runtime._ending.deadline import ALL, RECORDING, WORK, StopTime
 from otpy.runtime._ending.origins import outwards
 from otpy.runtime._watch import interrupt
 from otpy.runtime._watch.finally_blocks import finally_lines
@@ -110,11 +110,11 @@ class Watched:
     def __init__(self, proc: ThreadProcess, terms: "list[Term]", pending: ThreadExit) -> None:
         self.proc = proc
         self.node = proc.node
-        self.name = described(proc)
+        self.name = described(proc).replace(".init)", ")")
         self.terms = terms
         self.pending = pending
-        self.time = StopTime(inf, inf)  # its time to stop, while its term lasts
-        self.idle_until = inf  # when the program's stop ends it if it waits for an item
+        # The limits while its term lasts. The last one is set only if the program stops.
+        self.began = self.loops_until = self.sleeps_until = self.idle_until = inf
         self.is_ending = False  # False while it is a holder that may get its name again
         self.is_outlived = False
         self.armed_at = inf
@@ -128,6 +128,15 @@ class Watched:
         if proc.alive and not self.is_ending:
             return proc.handled != self.pending.callback or not self.terms[0].has_rival()
         return proc.body_over and not (self.is_given_up and thread and thread.is_alive())
+
+    def limit(self, time: StopTime, work_ends: float) -> None:
+        """Divide the time that the process has to stop."""
+        self.began = time.began
+        if time.until < inf:
+            self.loops_until = min(time.end_of(0.0), work_ends)
+            self.sleeps_until = min(time.end_of(RECORDING), work_ends)
+        if (stop := self.terms[0].stop_time()) is not None:
+            self.idle_until = stop.end_of_tasks(0.0)  # shared, so many idle listeners cost little
 
     def check(self) -> float:
         """Take the next step that is due; return the seconds until the next check."""
@@ -144,19 +153,19 @@ class Watched:
             return CHECK_INTERVAL if now < self.armed_at + SLOW_INTERVAL else SLOW_INTERVAL
         if proc.handled != pending.callback:
             pending.callback, pending.loops, self.armed_at = proc.handled, {}, inf
-        if self.time.until < inf and _may_stop_early(proc):
+        if self.loops_until < inf and _may_stop_early(proc):
             self.check_time(now)
         return CHECK_INTERVAL
 
     def check_time(self, now: float) -> None:
         """End the loop of a process whose term still lasts, if its time is nearly over."""
         if self.armed_at == inf:
-            if now >= self.time.end_of(0.0) or (now >= self.idle_until and self.is_idle()):
+            if now >= self.loops_until or (now >= self.idle_until and self.is_idle()):
                 frames = self.own_frames()
                 self.arm({one: places for one in frames if (places := places_around(one))})
             return
-        is_late = now >= max(self.time.end_of(RECORDING), self.armed_at + LEAST_TIME)
-        if is_late or (self.time.began >= self.idle_until and not self.awaits_terminate()):
+        is_late = now >= max(self.sleeps_until, self.armed_at + LEAST_TIME)
+        if is_late or (self.began >= self.idle_until and not self.awaits_terminate()):
             self.give_up_if_idle()
         is_last_chance = is_late and self.idle_until < inf and not self.is_given_up
         if is_last_chance and any(map(places_around, self.own_frames())):
@@ -250,7 +259,7 @@ class Interruptions:
 
     def _add(self, new: Watched, limit: Limiter) -> None:
         watched = self._watched.setdefault(new.proc.pid, new)
-        if limit is not None and watched.time.until == inf:
+        if limit is not None and watched.loops_until == inf:
             watched.is_ending = True
             limit(watched)
         if watched is new:
@@ -260,18 +269,14 @@ class Interruptions:
     def _limit(self, stopper: Pid, seconds: float | None, watched: Watched) -> None:
         deadline = self._node.deadline
         time = deadline.time_for_child(stopper, seconds)
-        until = min(time.until, deadline.end_of(WORK, stopper))
-        watched.time = StopTime(time.began, until)
-        if time.stop is not None and watched.terms[0].stop_time() is not None:
-            watched.idle_until = time.stop.end_of_tasks(0.0)
+        watched.limit(StopTime(time.began, time.until), deadline.end_of(WORK, stopper))
 
     def _limit_of_dead(self, watched: Watched) -> None:
-        node = self._node
-        if (stop := watched.terms[0].stop_time()) is not None:
+        node, term = self._node, watched.terms[0]
+        if (stop := term.stop_time()) is not None:
             now = node.clock.now()
-            until = min(now + node.orphan_grace, node.deadline.end_of(WORK, watched.proc.pid))
-            watched.time = StopTime(now, min(until, max(now, stop.end_of(WORK))))
-            watched.idle_until = stop.end_of_tasks(0.0)
+            until = max(now + node.orphan_grace, node.deadline.end_of(ALL, term.holder.pid))
+            watched.limit(StopTime(now, until), stop.end_of(WORK))
 
     def _check(self, watched: Watched) -> None:
         watched.report()
