@@ -427,9 +427,10 @@ class BehaviourLoop:
         return is_running and self.module._otpy_terminate_on_shutdown is not False
 
     @property
-    def finishes_callbacks(self) -> bool:
+    def must_finish_callback(self) -> bool:
         kind: Any = type_of(self.module)
-        return bool(kind._otpy_ends_in_order)
+        handles_cast = issubclass(self.last_kind, Cast) and self.proc.own_cast is None
+        return bool(kind._otpy_ends_in_order) or handles_cast or self.proc.handling is not None
 
     @property
     def has_terminate(self) -> bool:

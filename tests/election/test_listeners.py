@@ -17,6 +17,7 @@ from otpy import (
     Supervisor,
     Task,
     election,
+    gen_server,
     global_,
     horde,
     process,
@@ -310,6 +311,19 @@ def test_a_graceful_stop_interrupts_a_loop_before_the_child_would_be_killed(feed
     supervisor.stop(elect(feed, child, **({} if kind == "tree" else {"shutdown": 4})))
     assert feed.cleaned == expected_cleanup(kind)
     assert "killed" not in caplog.text
+
+
+def test_a_graceful_stop_does_not_take_a_cast_for_a_listener(node, feed, caplog):
+    class Worker(GenServer, name=NAME, shutdown=1):
+        def handle_cast(self, request, state):
+            feed.busy()
+
+    node.orphan_grace = 0.05
+    top = supervisor.start_link([Worker])
+    gen_server.cast(NAME, "work")
+    eventually(lambda: feed.pids)
+    supervisor.stop(top)
+    assert "killed" in caplog.text
 
 
 def test_a_graceful_stop_lets_a_listener_handle_the_item_that_it_takes(node, feed):

@@ -129,7 +129,7 @@ class Unstoppable(Worker):
         tell("stays", arg)
         time.sleep(60)
 
-class Busy(Worker):
+class Busy(Worker, interrupt="never"):
     """Computes for ever."""
     def init(self, arg):
         process.send(self_pid(), "compute")

@@ -8,8 +8,8 @@ Such code, a listener for example, sees no exit signal. So its thread raises ``P
 | has a rival, or is outlived | at once | at the next iteration of any loop, or the next function |
 | still lasts | when the time to stop is nearly over | between two iterations of its present loops |
 
-The second row lets a listener finish the item that it has taken. It leaves out servers that have a
-limit of their own, such as those with ticks.
+The second row lets a listener finish the item that it has taken. It leaves out calls, casts and
+ticks, because a stop that cuts one of those short must report a loss.
 
 A thread that sleeps cannot raise anything. If it waits for the next item of a ``for``, it can do no
 more work, so otpy *gives it up*: its process ends, and nobody waits for the thread. When the
@@ -110,7 +110,7 @@ class Watched:
     def __init__(self, proc: ThreadProcess, terms: "list[Term]", pending: ThreadExit) -> None:
         self.proc = proc
         self.node = proc.node
-        self.name = described(proc).replace(".init)", ")")
+        self.name = ""  # set with the exit, because a process forgets its code when it ends
         self.terms = terms
         self.pending = pending
         # The limits while its term lasts. The last one is set only if the program stops.
@@ -161,30 +161,32 @@ class Watched:
         """End the loop of a process whose term still lasts, if its time is nearly over."""
         if self.armed_at == inf:
             if now >= self.loops_until or (now >= self.idle_until and self.is_idle()):
-                frames = self.own_frames()
-                self.arm({one: places for one in frames if (places := places_around(one))})
+                frames = self.pending.own_frames(frames_of(self.proc.thread))
+                if loops := {one: places for one in frames if (places := places_around(one))}:
+                    self.arm(loops)
             return
         is_late = now >= max(self.sleeps_until, self.armed_at + LEAST_TIME)
         if is_late or (self.began >= self.idle_until and not self.awaits_terminate()):
             self.give_up_if_idle()
         is_last_chance = is_late and self.idle_until < inf and not self.is_given_up
-        if is_last_chance and any(map(places_around, self.own_frames())):
+        if is_last_chance and any(map(places_around, self.frames_at_work())):
             self.give_up(SLEEPS)
 
     def awaits_terminate(self) -> bool:
         return self.proc.alive and behaviour_of(self.proc).has_terminate
 
-    def own_frames(self) -> list[FrameType]:
+    def frames_at_work(self) -> list[FrameType]:
         """Return the user's frames; none if the thread must not be interrupted where it is."""
         frames = frames_of(self.proc.thread)
         is_spared = self.pending.is_spared(frames) or not interrupt.may_end(frames)
         return [] if is_spared or self.proc.waiting else self.pending.own_frames(frames)
 
     def is_idle(self) -> bool:
-        return any(map(waits_for_item, self.own_frames()[:1]))
+        return any(map(waits_for_item, self.frames_at_work()[:1]))
 
     def arm(self, loops: dict[FrameType, frozenset[int]] | None) -> bool:
         """Give the thread its exit; return whether that was possible."""
+        self.name = self.name or described(self.proc).replace(".init)", ")")
         self.pending.loops = loops
         is_armed = self.node.interruptions.exits.watch_thread(self.pending, self.proc)
         self.armed_at = min(self.armed_at, self.node.clock.now()) if is_armed else inf
@@ -221,9 +223,9 @@ Limiter = Callable[[Watched], None] | None  # sets the time to stop
 def _may_stop_early(proc: ThreadProcess) -> bool:
     """Return False for work that a graceful stop must either finish or report as lost."""
     loop = behaviour_of(proc)
-    if proc.is_dispensable or proc.handling is not None or loop.needs_reserve:
+    if proc.is_dispensable or loop.must_finish_callback or loop.needs_reserve:
         return False
-    return proc.term is not None and proc.term.may_be_listener(proc) and not loop.finishes_callbacks
+    return proc.term is not None and proc.term.may_be_listener(proc)
 
 
 class Interruptions:

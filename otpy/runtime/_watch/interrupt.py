@@ -593,6 +593,15 @@ else:
             self.watch(list(outwards(frame)))
             if _is_beginning(frame, frame.f_lasti):  # this hook cannot raise, but the next one can
                 frame.f_trace = self._first_step
+            elif frame.f_lasti in item_places(frame.f_code) and frame.f_trace is not None:
+                frame.f_trace = partial(self._took_item, frame.f_lasti, frame.f_trace)
+
+        def _took_item(self, at: int, usual: Any, frame: FrameType, event: str, _: object) -> None:
+            """Raise what was due at the instruction at which ``install`` has run."""
+            if event == "opcode" and frame.f_code.co_code[frame.f_lasti] != opcode.opmap["NOP"]:
+                frame.f_trace = usual
+                if self.pending.stops_at(frame, at):
+                    self.pending.raise_in(frame)
 
         def _first_step(self, frame: FrameType, event: str, _: object) -> None:
             frame.f_trace = None
