@@ -7,10 +7,8 @@ one copy is an exception handler, and all copies have the same lines.
 from functools import lru_cache
 from itertools import pairwise
 from types import CodeType
-from typing import Any
 
-# Relies on internals of CPython: ``exception_entries`` in ``dis``, and how handlers begin. If these
-# change, a ``finally`` block may be interrupted. Check with tests/runtime/test_finally_blocks.py.
+from otpy.runtime._watch.loop_places import handlers_of
 
 BEGIN_OTHER_HANDLERS = ("WITH_EXCEPT_START", "POP_TOP")  # of a ``with``, and of a bare ``except``
 MATCHES = ("CHECK_EXC_MATCH", "CHECK_EG_MATCH")
@@ -21,13 +19,8 @@ def finally_lines(code: CodeType) -> frozenset[int]:
     """Return the numbers of the lines that belong to a ``finally`` block."""
     import dis
 
-    bytecode: Any = dis.Bytecode(code)
-    steps = list(bytecode)
-    handlers: dict[int, int] = {
-        at: entry.target
-        for entry in bytecode.exception_entries
-        for at in range(entry.start, entry.end)
-    }
+    steps = list(dis.get_instructions(code))
+    handlers = handlers_of(code)
 
     # The body of each handler has a handler of its own, which therefore identifies that body.
     bodies = {

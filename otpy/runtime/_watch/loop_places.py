@@ -12,9 +12,10 @@ from itertools import pairwise
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
-# Relies on internals of CPython: ``exception_entries`` in ``dis``, and which jumps the exception
-# table leaves out. If these change, an interruption skips a ``with`` or ``finally``. Check with
-# tests/runtime/test_loop_places.py.
+# Relies on internals of CPython: ``exception_entries`` in ``dis``, how handlers begin, and which
+# jumps the exception table leaves out. If these change, an interruption skips a ``with`` or
+# ``finally``, or cuts one short. Check with tests/runtime/test_loop_places.py and
+# tests/runtime/test_finally_blocks.py.
 
 BACKWARD_JUMPS = frozenset(
     number
@@ -63,6 +64,14 @@ def waits_for_item(frame: FrameType) -> bool:
     return any(wait <= at < taking for taking, wait in item_places(frame.f_code).items())
 
 
+def handlers_of(code: CodeType) -> dict[int, int]:
+    """Return the offset of the exception handler for each offset that has one."""
+    import dis
+
+    bytecode: Any = dis.Bytecode(code)
+    return {at: x.target for x in bytecode.exception_entries for at in range(x.start, x.end)}
+
+
 def _jumps(code: CodeType) -> list[_Jump]:
     """Return the backward jumps of loops.
 
@@ -71,7 +80,7 @@ def _jumps(code: CodeType) -> list[_Jump]:
     import dis
 
     bytecode: Any = dis.Bytecode(code)
-    covered = {at for entry in bytecode.exception_entries for at in range(entry.start, entry.end)}
+    covered = handlers_of(code)
     jumps: list[_Jump] = []
     was_covered = False  # whether the table has the last instruction that was no jump
     follows_condition = False
