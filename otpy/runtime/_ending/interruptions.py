@@ -65,7 +65,7 @@ class ThreadExit(PendingExit):
     def __init__(self, proc: ThreadProcess, reason: Any) -> None:
         super().__init__(proc, proc.turn, interrupt.package_of_process(proc), reason)
         self.proc = proc
-        self.callback = proc.handled  # a server's later callbacks belong to its orderly end
+        self.callback = proc.handled  # later callbacks belong to the orderly end
         self.loops: dict[FrameType, frozenset[int]] | None = None  # None: it is raised anywhere
 
     def function_begins(self, frame: FrameType) -> None:

@@ -39,5 +39,5 @@ def finally_lines(code: CodeType) -> frozenset[int]:
             at = handlers[at]
         return False
 
-    lines = (step.positions.lineno for step in steps if is_in_body(step.offset))
+    lines = (x.positions.lineno for x in steps if x.positions and is_in_body(x.offset))
     return frozenset(filter(None, lines))
