@@ -215,7 +215,7 @@ WARNINGS: dict[str, Kind] = {
         ),
     ),
     "missing_fence_right": Kind(
-        loggers=("otpy.election", "otpy.cron"),
+        loggers=("otpy.election",),
         quote="lacks a right that the fence needs",
         cause=(
             "Your application logs in to the database with another role than otpy does. The fence "

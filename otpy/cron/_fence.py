@@ -15,7 +15,6 @@ from otpy.cron.database import Transaction
 from otpy.election._fence.mark import Mark, lock_key
 from otpy.election._fence.places import RIGHT_TO_END, Place, sql_text
 from otpy.election._fence.sweep import MARKED
-from otpy.runtime._mistakes import warning_named
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.cron")
@@ -85,5 +84,4 @@ def _report_open(slot: str, role: str) -> None:
         "ledger's role lacks a right that the fence needs. An administrator must run: %s",
         slot,
         RIGHT_TO_END.format(quoted(role)),
-        extra=warning_named("missing_fence_right"),
     )

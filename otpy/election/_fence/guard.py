@@ -280,8 +280,10 @@ class Guard(ABC):
             checked.add(place)
             with suppress(Exception):  # code outside a term must not fail because of the fence
                 if grants := self._inquire(missing_rights, place):
-                    extra = warning_named("missing_fence_right")
-                    LOG.warning(MISSING_RIGHTS, place.table, place.database, grants, extra=extra)
+                    where = place.table, place.database
+                    LOG.warning(
+                        MISSING_RIGHTS, *where, grants, extra=warning_named("missing_fence_right")
+                    )
 
     # Errors.
 

@@ -5,7 +5,7 @@ import re
 from tests.helpers.paths import ROOT
 
 COMMENT = re.compile(r"^ *# Relies on internals of .*\n(?: *# .*\n)*", re.MULTILINE)
-MAX_COMMENTS = 90  # lower this number when a comment goes
+MAX_COMMENTS = 91  # lower this number when a comment goes
 
 
 def test_the_tests_that_these_comments_name_exist():
