@@ -38,6 +38,7 @@ OTHER_ELECTIONS = {
     "Database": ("store", "it passes its requests to the election of a database"),
     "Spread": ("store", "it has the election of a database, and only asks leaders to resign"),
     "SpreadElection": NEEDS_SERVER,
+    "TickElection": NEEDS_SERVER,
     "StandIn": ("store", "it is the store in memory"),
     "Replaceable": ("store", "it is an abstract base of stores"),
     "ServerElection": ("store", "it is an abstract base of stores"),
