@@ -55,6 +55,7 @@ def numbering() -> election.Election:
 def children() -> list[Any]:
     """Return the children of every node."""
     engine = create_engine(os.environ["DATABASE_URL"])
+    election.fence(engine)  # PostgreSQL needs no call, but with it even SQLite checks the lease
     migration = election.in_database("invoice tables", engine.url)
     return [
         election.once(migration, Base.metadata.create_all, engine),

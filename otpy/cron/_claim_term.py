@@ -8,7 +8,7 @@ from otpy.cron.database import Database
 from otpy.cron.slot import SlotLost
 from otpy.election._fence import leases
 from otpy.election._fence.guard import SLOT_CONNECTION
-from otpy.election._fence.places import Place
+from otpy.election._fence.places import Place, in_own_process
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import LeaseLost
 
@@ -36,6 +36,9 @@ class ClaimTerm(leases.Claim):
             self.is_over = True
 
     def is_confirmed(self) -> bool:
+        return in_own_process(self.holder.node, self._is_in_ledger)
+
+    def _is_in_ledger(self) -> bool:
         claim = self._claim
         query = "SELECT state FROM otpy_cron_slot WHERE name = ? AND slot = ? AND attempt = ?"
         with closing(self._database.again()) as database, database.reading() as made:

@@ -27,6 +27,7 @@ from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
+from otpy.runtime._role import Role
 from otpy.runtime.counts import Dropped
 from otpy.runtime.process_state import From, behaviour_of
 from otpy.runtime.traces import TRACING
@@ -100,7 +101,9 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
         if not (is_tuple(spec.code) and spec.code):
             return shown(spec.id)
         name = class_name(spec.code[0])
-        return name if spec.id is spec.code[0] else f"{shown(spec.id)} ({name})"
+        # A test starts one child under several ids, each of which stands for a node.
+        is_twin = self.proc.node.own(Role).is_test
+        return name if is_twin or spec.id is spec.code[0] else f"{shown(spec.id)} ({name})"
 
     def proxied_methods(self, callback: str) -> Mapping[str, Any]:
         if self.state is None or self.state.pid is None:

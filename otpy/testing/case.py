@@ -168,7 +168,9 @@ def _start_node(options: dict[str, Any] | None) -> Node:
     defaults: dict[str, Any] = {"cookie": secrets.token_hex(32)}
     if options.get("directory") is None and options.get("network") is None:
         defaults["discovery"] = []
-    return start_node(name, **(defaults | options))
+    node = start_node(name, **(defaults | options))
+    node.own(Role).is_test = True
+    return node
 
 
 class Case:

@@ -1,13 +1,15 @@
 """A job is fenced by its claim, in the database that has the ledger."""
 
+import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 from sqlalchemy import text
 
-from otpy import Cron, OtpyError, cron, process, self_pid, supervisor, task
+from otpy import Cron, OtpyError, ProcessExit, cron, process, self_pid, supervisor, task
+from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Shop, write
 from tests.helpers.servers.postgres import Server
@@ -80,6 +82,26 @@ def test_a_claim_that_has_only_lapsed_counts_unless_a_snapshot_could_hide_more(
         return outcome(write, engine)
 
     assert run(shop, job) == expected
+
+
+def test_a_job_that_its_node_has_killed_meanwhile_gets_the_same_error(shop):
+    engine, outcomes = shop.engine(), queue.Queue()
+
+    def job():
+        me = current()
+        with engine.begin() as connection:
+            connection.execute(text(INSERT))
+            shop.server.sql(TAKE_OVER)
+            shop.end_transactions()
+            with suppress(ProcessExit):
+                process.receive(timeout=60)
+            assert not me.alive
+            outcomes.put(outcome(connection.execute, text(INSERT)))
+
+    options = {"crontab": [("@reboot", job, {"name": "job"})], "ledger": shop.server.url()}
+    tree = supervisor.start_link([(Cron, options | {"claim_time": 1})])
+    assert outcomes.get(timeout=20) == "LeaseLost"
+    supervisor.stop(tree)
 
 
 def test_a_role_that_cannot_read_the_ledger_is_fenced_and_told_the_grant(shop, caplog):

@@ -4,16 +4,21 @@ Nobody tells otpy which engines share a database with an election, and URLs cann
 because a pooler or a second host name may stand between. So each connection is asked once.
 """
 
+import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
 from otpy._stores.address import url_key
 from otpy._stores.postgres import is_lasting, quoted
 from otpy._stores.postgres_driver import database_of
+from otpy.runtime._ending.term import Term
+from otpy.runtime.node import Node
 from otpy.terms.errors import StoreError
 
+T = TypeVar("T")
 Ask = Callable[[str], Sequence[Any]]  # returns the only row of a query
 # A connection is "blind" if it leads to the database, but its role cannot read the leases.
 # A "namesake" has the database's name, but lacks the table or is on another server.
@@ -72,14 +77,36 @@ def find_place(ask: Ask, url: Any, schema: str, table: str) -> Place:
     return Place(server_at(url), database, schema, table, role)
 
 
-def has_started_at(_terms: object, place: Place, started: int) -> bool:
+def has_started_at(terms: list[Term], place: Place, started: int) -> bool:
     """Return whether the server of a place has this start time. Raises ``StoreError``."""
     url, known = _SERVERS[place.server]
-    if known != started:  # there may have been a restart or a failover
+
+    def ask() -> int:
         with closing(database_of(url)) as database:
-            (((known,),),) = database.ask(f"SELECT {STARTED}", {}, TIMEOUT)
+            return int(database.ask(f"SELECT {STARTED}", {}, TIMEOUT)[0][0][0])
+
+    if known != started and terms:  # there may have been a restart or a failover
+        known = in_own_process(terms[0].holder.node, ask)
         _SERVERS[place.server] = url, known
     return known == started
+
+
+def in_own_process(node: Node, function: Callable[[], T]) -> T:
+    """Call a function that opens one of otpy's connections, which must belong to a process.
+
+    The user's code may be on a thread that is no process, or in a process that has been killed.
+    """
+    outcome = Future[T]()
+
+    def run() -> None:
+        try:
+            with node.attached():
+                outcome.set_result(function())
+        except BaseException as error:  # noqa: BLE001 - the caller raises it
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, name="otpy-fence", daemon=True).start()
+    return outcome.result()
 
 
 def find_reach(ask: Ask, place: Place, is_own: Callable[[int], bool]) -> Reach:
