@@ -766,6 +766,8 @@ class BehaviourLoop:
             term.spare_last_tasks(self.proc)
         if type(item) is Exit and is_word(reason, NORMAL) and self.of_parent(item):
             self.module._otpy_parent_has_returned(self.proc)
+        if self.proc.is_busy and (callback := self.proc.timing) is not None:
+            callback.is_last = True
         self.proc.begin_callback()
         if self.suspended or self.lost_lease is not None:
             put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does

@@ -48,4 +48,4 @@ class ClaimTerm(leases.Claim):
     def lost(self, consequence: str) -> LeaseLost:
         kind = LeaseLost if SLOT_CONNECTION.get() is None else SlotLost
         why = "has ended" if self.is_over else "was taken over while its node was silent"
-        return kind(f"the cron job {self._claim.id} {why}, {consequence}")
+        return kind(f"the cron job {self._claim.id} {why}, {consequence}. {leases.SHARED_HELPER}")

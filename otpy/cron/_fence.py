@@ -6,7 +6,7 @@ committed before that, or has been rolled back, or fails its check.
 """
 
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import ClassVar
 
 from otpy._stores.postgres import is_lasting, quoted
@@ -30,6 +30,16 @@ class SlotMark(Mark):
     @property
     def lock(self) -> int:
         return lock_key(f"otpy slot\0{self.schema}\0{self.name}\0{self.candidate}\0{self.token}")
+
+    @cached_property
+    def statements(self) -> tuple[str, ...]:
+        # With its values in the block, each run would take an entry in ``pg_stat_statements``.
+        values = (
+            f"SELECT set_config('otpy.lock', '{self.lock:d}', true), "
+            f"set_config('otpy.query', {self.query}, true) IS NULL"
+        )
+        lock, query = "current_setting('otpy.lock')::bigint", "current_setting('otpy.query')"
+        return values, self.block(lock, query)
 
     @property
     def condition(self) -> str:

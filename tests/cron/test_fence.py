@@ -13,6 +13,7 @@ from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Shop, write
 from tests.helpers.servers.postgres import Server
+from tests.helpers.waiting import until
 
 TAKE_OVER = "UPDATE otpy_cron_slot SET attempt = attempt + 1, holder = 'another node'"
 
@@ -50,9 +51,10 @@ def run(shop, job, ledger=None, **options):
     return process.receive(list, timeout=60)[0]
 
 
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "pg8000"])
 @pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ", "AUTOCOMMIT"])
-def test_a_job_and_its_helpers_write_until_the_claim_is_taken_over(shop, level):
-    engine = shop.engine(isolation_level=level)
+def test_a_job_and_its_helpers_write_until_the_claim_is_taken_over(shop, level, driver):
+    engine = shop.engine(driver, isolation_level=level)
 
     def attempts():
         with ThreadPoolExecutor() as threads:
@@ -160,3 +162,21 @@ def test_a_write_beside_the_slots_transaction_is_refused_but_not_one_after_it(sh
 
     assert run(shop, job) == ("BadArgument", "written")
     assert shop.invoices() == 2
+
+
+def test_a_statement_with_autocommit_does_not_outlast_its_attempt(shop):
+    engine, blocker, late = shop.engine(isolation_level="AUTOCOMMIT"), shop.connection(), []
+    blocker.execute("LOCK invoice")
+
+    def job():
+        late.append(threads.submit(outcome, write, engine))
+        until(lambda: shop.server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        raise TimeoutError
+
+    with ThreadPoolExecutor() as threads:
+        options = {"crontab": [("@reboot", job, {"name": "job"})], "ledger": shop.server.url()}
+        tree = supervisor.start_link([(Cron, options)])
+        eventually(lambda: [run for run in cron.runs("job") if run.state == "failed"], 60)
+        supervisor.stop(tree)
+        blocker.rollback()
+    assert (late[0].result(), shop.invoices()) == ("LeaseLost", 0)

@@ -11,7 +11,16 @@ from otpy import GenServer, Global, StartError, election, gen_server, process, s
 from otpy.testing.proxy import Proxy
 from tests.helpers.waiting import until
 from tests.joining.databases import LOOPBACK, WAIT, Database, each_store, problems
-from tests.joining.tickers import NAME, Async, Isolated, Jobs, Linking, Report, tokens
+from tests.joining.tickers import (
+    NAME,
+    Async,
+    Isolated,
+    Jobs,
+    Linking,
+    LinkingServer,
+    Report,
+    tokens,
+)
 
 ROW = "otpy ticks 'report'"
 
@@ -199,6 +208,15 @@ def test_a_linked_process_keeps_the_term_of_its_tick_and_a_call_has_none(db, tic
     with node.attached():
         process.send(helper, answers := SimpleQueue())
     assert answers.get(timeout=WAIT) == first
+
+
+def test_a_linked_server_outlasts_the_loss_of_the_lease(db, ticks):
+    serve(db, (LinkingServer, ticks))
+    of_helper, first = ticks.get(timeout=WAIT)
+    assert of_helper == first
+    take_lease_away(db)
+    of_helper, second = next_tick(ticks, lambda tick: tick[1] != first)
+    assert of_helper == second
 
 
 def test_an_asyncio_task_works_for_the_term_in_which_it_began(db, ticks):

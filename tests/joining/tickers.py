@@ -2,7 +2,18 @@
 
 import asyncio
 
-from otpy import GenServer, Global, Ok, Reply, Supervisor, node, process, self_pid, supervisor
+from otpy import (
+    GenServer,
+    Global,
+    Ok,
+    Reply,
+    Supervisor,
+    gen_server,
+    node,
+    process,
+    self_pid,
+    supervisor,
+)
 from otpy.runtime._ending import origins
 
 NAME = Global("report")
@@ -51,6 +62,21 @@ class Linking(Ticking, name=NAME):
     def handle_tick(self, ticks):
         self.helper = self.helper or process.spawn_link(tell_tokens)
         ticks.put((self.helper, tokens()))
+
+
+class Teller(GenServer):
+    def handle_call(self, request, from_, state):
+        return Reply(tokens())
+
+
+class LinkingServer(Ticking, name=NAME):
+    """Its first tick links a server, which each tick asks for its terms."""
+
+    helper = None
+
+    def handle_tick(self, ticks):
+        self.helper = self.helper or gen_server.start_link(Teller, None)
+        ticks.put((gen_server.call(self.helper, None), tokens()))
 
 
 def tell_tokens():

@@ -22,6 +22,7 @@ they also work through a connection pooler. The claim of a cron job takes the pl
 | ``guard.py`` | the steps around each statement and commit, for all libraries |
 | ``side_effects.py`` | the notes on errors that the fence has caused |
 | ``statements.py`` | patterns of SQL |
+| ``jobs.py`` | how a job for a pool takes the fence along |
 | ``for_*.py`` | the guards for SQLAlchemy, Django and plain connections |
 | ``hooks.py`` | every change that the fence makes to Python and to other libraries |
 | ``api.py`` | ``election.fence`` |

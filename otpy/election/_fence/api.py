@@ -43,13 +43,15 @@ def fence(database: object) -> None:
     **Which code is fenced.** A ``Leader`` is fenced from ``elected`` until ``surrendered`` has
     returned, a child with ``election=`` for its whole life, and a ``Global`` server in its ticks.
     So is what they start meanwhile: linked processes on the same node, isolated code, asyncio
-    tasks, ``process.blocking``, and jobs of a ``ThreadPoolExecutor``. Such code belongs to that one
-    term, even if it lives longer. A graceful stop keeps the term for such jobs until its deadline,
-    and ``surrendered`` may still write. A transaction that has begun earlier, as in ``init``, is
-    fenced from its first statement in a term.
+    tasks, ``process.blocking``, and jobs for the pools of ``concurrent.futures`` and
+    ``multiprocessing``. Such code belongs to that one term, even if it lives longer, so start a
+    helper that also serves others when your program starts. A graceful stop keeps the term for an
+    executor's jobs until its deadline, and ``surrendered`` may still write. A transaction that has
+    begun earlier, as in ``init``, is fenced from its first statement in a term.
 
     A plain thread is fenced until the callback that started it has returned, because it may serve
-    other code afterwards. What a cron job leaves running is fenced until the job has succeeded.
+    other code afterwards. It stays fenced if otpy cuts that callback short. Once a cron job has
+    succeeded, nothing that it leaves running is fenced any more.
 
     Other code is not affected, and sends no further statement. That includes web requests,
     processes without a link, a server that the leader calls, a task on another node, the function
@@ -66,7 +68,8 @@ def fence(database: object) -> None:
     reads. With autocommit it puts each statement into a transaction, which adds two. It also asks
     each connection once which database it leads to. A statement that cannot run in a transaction,
     such as ``VACUUM`` or a procedure that commits, runs after a check of the lease, and a successor
-    does not end it. Where you insist on a fence, such a procedure fails.
+    does not end it. otpy finds that out by trying, so such a procedure first runs up to its
+    ``COMMIT`` and is rolled back. Where you insist on a fence, it fails.
 
     You may begin a transaction with ``SET TRANSACTION``, if you send it by itself. With REPEATABLE
     READ or SERIALIZABLE, a leading ``LOCK TABLE`` also comes before the fence's statement, which

@@ -7,6 +7,8 @@ from typing import Any, TypeVar
 
 from otpy.election._fence import hooks
 from otpy.election._fence.guard import Guard, Transaction, values_of
+from otpy.election._fence.leases import marks_of
+from otpy.runtime._ending import origins
 from otpy.runtime.tasks import awaited_result
 from otpy.terms.errors import BadArgument, OtpyError
 
@@ -23,6 +25,7 @@ class ConnectionGuard(Guard):
 
     def __init__(self, connection: Any, vendor: str = "postgresql") -> None:
         super().__init__(connection, Transaction(), vendor, insists=True)
+        self.wanting(origins.with_terms(marks_of))
 
     def fence(self) -> None:
         """Mark the current transaction, if the calling code belongs to a term.

@@ -80,10 +80,11 @@ def _guard(database: Any) -> DjangoGuard | None:
     insists = database.alias in INSISTED
     if database.connection is None or not (insists or database.vendor == "postgresql"):
         return None
-    if not origins.with_terms(has_terms if insists else marks_of):
+    marks = origins.with_terms(marks_of)
+    if not (marks or (insists and origins.with_terms(has_terms))):
         vars(database).pop(KEY, None)  # the fence no longer knows what happens to the transaction
         return None
-    return DjangoGuard(database, vars(database).setdefault(KEY, Transaction()))
+    return DjangoGuard(database, vars(database).setdefault(KEY, Transaction())).wanting(marks)
 
 
 def execute(method: Method, cursor: Any, *args: Any, **named: Any) -> Any:

@@ -66,12 +66,21 @@ class DialectFence:
         """Return the guard for a connection, or None if the calling code needs none."""
         if (info := _info_of(pooled)) is None:
             return None
-        if not origins.with_terms(has_terms if self.insists else marks_of):
+        marks = origins.with_terms(marks_of)
+        if not (marks or (self.insists and origins.with_terms(has_terms))):
             info.pop(KEY, None)  # the fence no longer knows what happens to the transaction
             return None
         if self.dialect.name != "sqlite" and self.dialect.driver not in DRIVERS:
-            raise unsupported(f"{self.dialect.name}+{self.dialect.driver}")
-        return EngineGuard(self, pooled, info.setdefault(KEY, Transaction()))
+            self._refuse_driver(pooled, {mark.place.database for mark in marks})
+            return None
+        return EngineGuard(self, pooled, info.setdefault(KEY, Transaction())).wanting(marks)
+
+    def _refuse_driver(self, pooled: Any, databases: set[str]) -> None:
+        """Raise ``BadArgument`` if a driver that otpy does not know may lead to these databases."""
+        with closing(pooled.dbapi_connection.cursor()) as cursor:
+            cursor.execute("SELECT current_database()")
+            if cursor.fetchone()[0] in databases:
+                raise unsupported(f"{self.dialect.name}+{self.dialect.driver}")
 
     def _begin(self, begin: Callable[..., None], pooled: Any) -> None:
         pooled.info.pop(KEY, None)
@@ -113,7 +122,7 @@ class DialectFence:
             return None
         if not (context.is_disconnect and isinstance(error, Exception)):
             return None
-        guard = self._guard(connection.connection)
+        guard = self._guard(connection.connection) if self.dialect.driver in DRIVERS else None
         return None if guard is None else guard.explain_disconnect(error)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 from weakref import WeakKeyDictionary
 
 from otpy._stores.postgres import sqlstate
@@ -82,6 +82,7 @@ class Guard(ABC):
         self.transaction = transaction
         self.is_sqlite = vendor == "sqlite"
         self.insists = insists
+        self.wanted: Marks = []  # the marks of the calling code, for any database
 
     def is_idle(self) -> bool:
         """Return whether PostgreSQL has no transaction open on the connection."""
@@ -111,6 +112,11 @@ class Guard(ABC):
         """Call a function of ``leases.py`` that may block."""
         return origins.with_terms(function, *args)
 
+    def wanting(self, marks: Marks) -> Self:
+        """Return this guard for code that has these marks. To ask is slow in isolated code."""
+        self.wanted = [] if self.is_sqlite else marks
+        return self
+
     # Statements and commits.
 
     def execute(self, statement: object, run: Callable[[], T]) -> T:
@@ -119,7 +125,7 @@ class Guard(ABC):
         if not self.is_sqlite and self.is_idle():
             transaction.begin()
             # A query inside the transaction would come before the user's SET TRANSACTION or LOCK.
-            self._here(origins.with_terms(leases.marks_of))
+            self._here()
         try:
             return run() if is_control(text) else self._execute(text, run)
         except Exception as error:
@@ -180,10 +186,9 @@ class Guard(ABC):
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
         self.transaction.begin()
         try:
-            if not self.takes_scripts:
-                self.send("BEGIN")
-            self.mark(marks, first="BEGIN; " if self.takes_scripts else "")
+            self.mark(marks, "BEGIN")
             result = run()
+            origins.with_terms(leases.check, marks, "")  # as before any commit
         except BaseException as error:
             # The rollback fails if the connection is broken, which ``error`` already reports.
             with suppress(Exception):
@@ -213,33 +218,32 @@ class Guard(ABC):
 
     def needed_marks(self, text: str = "") -> Marks:
         """Return the marks that the calling code needs. Raises ``LeaseLost``, ``StoreRefused``."""
-        wanted = [] if self.is_sqlite else origins.with_terms(leases.marks_of)
         if self.insists:
-            reaches = None if self.is_sqlite else [(one, self._reach(one)) for one in wanted]
+            reaches = None if self.is_sqlite else [(one, self._reach(one)) for one in self.wanted]
             origins.with_terms(leases.insist, reaches, text)
-        if marks := self._here(wanted):
+        if marks := self._here():
             origins.with_terms(leases.check, marks, text)
         return marks
 
-    def mark(self, marks: Marks, first: str = "") -> None:
+    def mark(self, marks: Marks, *first: str) -> None:
         """Give the transaction the marks that it lacks. Raises ``LeaseLost``, ``StoreRefused``.
 
-        ``first`` is SQL that shares the round trip of the first mark.
+        ``first`` are statements to send before the first mark.
         """
         for mark in marks:
             if mark in self.transaction.marks:
                 continue
             if isinstance(mark, ReadOnly):
-                self.send(first + mark.statement)
+                self._send_all(*first, mark.statement)
             else:
                 self._lock_and_check(mark, first)
-            first = ""
+            first = ()
             self.transaction.marks.append(mark)
 
-    def _lock_and_check(self, mark: Mark, first: str) -> None:
+    def _lock_and_check(self, mark: Mark, first: Sequence[str]) -> None:
         is_blind = self._reach(mark) == "blind" and not self.insists
         try:
-            self.send(first + (mark.blind_statement if is_blind else mark.statement))
+            self._send_all(*first, *([mark.blind_statement] if is_blind else mark.statements))
         except Exception as error:
             refusal: OtpyError | None
             if refusal := self.wait_for(leases.explain_refusal, mark, sqlstate(error)):
@@ -249,11 +253,15 @@ class Guard(ABC):
             self.wait_for(leases.confirm, mark)
         origins.with_terms(leases.check, [mark], "")
 
+    def _send_all(self, *statements: str) -> None:
+        for message in ["; ".join(statements)] if self.takes_scripts else statements:
+            self.send(message)
+
     # The connection's database.
 
-    def _here(self, marks: Marks) -> Marks:
-        """Return those of the marks whose database this connection leads to."""
-        return [mark for mark in marks if self._reach(mark) in FENCED]
+    def _here(self) -> Marks:
+        """Return the wanted marks whose database this connection leads to."""
+        return [mark for mark in self.wanted if self._reach(mark) in FENCED]
 
     def _reach(self, mark: Mark | ReadOnly) -> Reach:
         known = _REACHES.setdefault(self.driver, {})
@@ -302,11 +310,7 @@ class Guard(ABC):
     def explain_disconnect(self, error: BaseException) -> LeaseLost | None:
         """Return ``LeaseLost`` for a broken connection, or None to let ``error`` propagate."""
         known = _REACHES.get(self.driver, {})
-        marks = [
-            mark
-            for mark in origins.with_terms(leases.marks_of)
-            if known.get(mark.place, ("",))[0] in FENCED
-        ]
+        marks = [mark for mark in self.wanted if known.get(mark.place, ("",))[0] in FENCED]
         if not marks:
             return None
         lost = self.wait_for(leases.explain_disconnect, marks, self.transaction.is_committing)

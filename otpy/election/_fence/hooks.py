@@ -16,16 +16,31 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours.isolation import repeat_in_isolated_terms
+from otpy.election._fence.jobs import fenced_job
 from otpy.election._fence.places import PLACES, Place
-from otpy.election._reports import LOG
 from otpy.runtime._ending import origins
 from otpy.runtime._ending.loans import lend_to_thread, run_in_terms
 from otpy.runtime._ending.term import Term
-from otpy.terms.errors import BadArgument, LeaseLost
+from otpy.terms.errors import BadArgument
 
 if TYPE_CHECKING:
     from otpy.election._fence.for_sqlalchemy import DialectFence
 
+# The names of modules.
+DJANGO = "django.db.backends.base.base"
+INTERPRETERS = "concurrent.futures.interpreter"
+POOLS = "multiprocessing.pool"
+PROCESSES = "concurrent.futures.process"
+
+POOL_METHODS = (
+    "apply_async",
+    "imap",
+    "imap_unordered",
+    "map",
+    "map_async",
+    "starmap",
+    "starmap_async",
+)
 FENCE = "otpy_fence"  # the attribute in which a dialect of SQLAlchemy stores its ``DialectFence``
 _LOCK = threading.RLock()  # nothing is imported under it
 _DONE = set[str]()
@@ -67,29 +82,48 @@ def _wrap(cls: type, name: str, wrapper: Callable[..., Any]) -> None:
     setattr(cls, name, wrapped)
 
 
-# Threads.
+# Threads and pools.
 
 
 def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> Any:
-    """Let a job carry its terms, because the pool's thread may serve other code too."""
+    """Let a job carry its terms, because the pool's worker may serve other code too."""
     terms = origins.current_terms()
-    # The executor of subinterpreters pickles its jobs.
-    if not _has_fence(terms) or type(pool).__module__ == "concurrent.futures.interpreter":
-        return submit(pool, job, *args, **named)
+    if not _has_fence(terms) or isinstance(pool, _class(INTERPRETERS, "InterpreterPoolExecutor")):
+        return submit(pool, job, *args, **named)  # otpy cannot be imported in a subinterpreter
+    has_threads = isinstance(pool, (ThreadPoolExecutor, _class(POOLS, "ThreadPool")))
+    job = fenced_job(job, terms, is_copied=not has_threads)
     # A thread that the pool starts now does not belong to the caller.
-    future: Future[Any] = run_in_terms([], submit, pool, _run_job, terms, job, *args, **named)
+    result: Any = run_in_terms([], submit, pool, job, *args, **named)
     for term in terms:
-        if term.is_leadership and term.fence is not None:
-            term.add_job(future)
-    return future
+        if isinstance(result, Future) and term.is_leadership and term.fence is not None:
+            term.add_job(result)
+    return result  # pyright: ignore[reportUnknownVariableType]
 
 
-def _run_job(terms: list[Term], job: Any, /, *args: Any, **named: Any) -> Any:
-    try:
-        return run_in_terms(terms, job, *args, **named)
-    except LeaseLost as error:  # perhaps nobody asks the future for its result
-        LOG.warning("the fence has refused a job of an executor: %s", error)
-        raise
+def _submit_to_pool(submit: Any, pool: Any, /, func: Any, *args: Any, **named: Any) -> Any:
+    return _submit(submit, pool, func, *args, **named)  # ``func`` may be given by its name
+
+
+def _class(module: str, name: str) -> Any:
+    """Return a class for ``isinstance``, without importing its module."""
+    return getattr(sys.modules.get(module), name, ())
+
+
+def _hook_pools() -> None:
+    from multiprocessing.pool import Pool
+
+    with _LOCK:
+        if _is_first(POOLS):
+            for name in POOL_METHODS:
+                _wrap(Pool, name, _submit_to_pool)
+
+
+def _hook_process_executor() -> None:
+    from concurrent.futures.process import ProcessPoolExecutor
+
+    with _LOCK:
+        if _is_first(PROCESSES):
+            _wrap(ProcessPoolExecutor, "submit", _submit)
 
 
 def _start(start: Any, thread: threading.Thread, /, *args: Any, **named: Any) -> Any:
@@ -190,8 +224,12 @@ def _hook_django() -> None:
 
 # Libraries that a job imports only when it runs.
 
-DJANGO = "django.db.backends.base.base"
-LIBRARIES: dict[str, Callable[[], None]] = {"sqlalchemy": _hook_sqlalchemy, DJANGO: _hook_django}
+LIBRARIES: dict[str, Callable[[], None]] = {
+    "sqlalchemy": _hook_sqlalchemy,
+    DJANGO: _hook_django,
+    POOLS: _hook_pools,
+    PROCESSES: _hook_process_executor,
+}
 
 
 class _AfterImport:

@@ -26,6 +26,10 @@ from otpy.terms.texts import shown
 RENEWAL_TIMEOUT = 2.0  # seconds to wait, after an error, for a renewal that proves the term valid
 PAUSES = Doubling(0.002, 0.1)  # seconds between two polls for that renewal
 REFUSED = "so the fence refuses its transactions"
+SHARED_HELPER = (
+    "If this code also serves others, as a background writer does, start it when your program "
+    "starts, and not from the job"
+)
 
 Marks = list[Mark | ReadOnly]
 
@@ -183,7 +187,7 @@ def _lost(term: Term, consequence: str) -> LeaseLost:
     return LeaseLost(
         f"this leader's term in {shown(term.name)} is over, {consequence}. This is expected "
         "after a freeze or an outage, and needs no action unless it keeps happening. In that case, "
-        f"the job may be starving the renewals of its own lease. {term.advice}"
+        f"the job may be starving the renewals of its own lease. {term.advice}. {SHARED_HELPER}"
     )
 
 

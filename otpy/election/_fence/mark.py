@@ -8,7 +8,7 @@ from typing import ClassVar, Literal
 from otpy._stores.postgres import quoted
 from otpy.election._fence.places import Place, may_read_as, sql_text, table_in_catalog
 
-NOT_THE_HOLDER = "OTF02"  # the custom SQLSTATE that ``Mark.statement`` raises
+NOT_THE_HOLDER = "OTF02"  # the custom SQLSTATE that ``Mark.block`` raises
 
 
 @dataclass(frozen=True)
@@ -47,14 +47,26 @@ class Mark:
         return f"""name = {sql_text(self.name)} AND candidate = {sql_text(self.candidate)}
 AND token = {self.token:d} AND until > clock_timestamp() AND tableoid = '{self.table_oid:d}'"""
 
-    @cached_property
-    def statement(self) -> str:
-        """The SQL that takes the advisory lock, and then checks the lease.
+    @property
+    def query(self) -> str:
+        """An SQL expression for the query that finds the row.
 
-        It is a single statement without parameters or results, so that every driver can send it.
-        The server raises the error, so a refused transaction is aborted even if its client freezes
-        or ignores the error. ``EXECUTE`` lets the schema's name be sent as hex, like the other
-        strings, so that the connection's encoding does not matter.
+        The schema's name is sent as hex, like the other strings, so that the connection's encoding
+        does not matter.
+        """
+        rest = f"$query$.{self.table} WHERE {self.condition}$query$"
+        return f"'SELECT TRUE FROM ' || {sql_text(quoted(self.schema))} || {rest}"
+
+    @cached_property
+    def statements(self) -> tuple[str, ...]:
+        """The SQL that takes the advisory lock, and then checks the lease."""
+        return (self.block(f"{self.lock:d}", self.query),)
+
+    def block(self, lock: str, query: str) -> str:
+        """Return the statement that marks a transaction, given two SQL expressions.
+
+        It has no parameters or results, so that every driver can send it. The server raises the
+        error, so a refused transaction is aborted even if its client freezes or ignores the error.
 
         A proxy may have sent this transaction to a replica, where it can do no harm. After ``SET
         ROLE``, the check may need the rights of the role that has logged in.
@@ -70,10 +82,8 @@ IF current_user <> session_user THEN
         SET LOCAL ROLE NONE;
     END IF;
 END IF;
-PERFORM pg_advisory_xact_lock_shared({self.lock:d});
-EXECUTE 'SELECT TRUE FROM ' || {sql_text(quoted(self.schema))} || $query$.{self.table}
-WHERE {self.condition}
-$query$ INTO is_held;
+PERFORM pg_advisory_xact_lock_shared({lock});
+EXECUTE {query} INTO is_held;
 IF is_held IS NULL THEN
     RAISE 'otpy: this term is over' USING ERRCODE = '{NOT_THE_HOLDER}';
 END IF;

@@ -79,6 +79,8 @@ def find_place(ask: Ask, url: Any, schema: str, table: str) -> Place:
 
 def has_started_at(terms: list[Term], place: Place, started: int) -> bool:
     """Return whether the server of a place has this start time. Raises ``StoreError``."""
+    if terms and not terms[0].has_node:
+        return True  # nobody can be asked, so a copy of the database counts as the original
     url, known = _SERVERS[place.server]
 
     def ask() -> int:

@@ -9,10 +9,13 @@ from typing import Any
 
 COMMENT_OR_STRING = re.compile(r"--[^\n]*|/\*.*?\*/|'[^']*'|\$(\w*)\$.*?\$\1\$", re.S)
 FIRST_WORD = re.compile(r"(?:\s|--[^\n]*|/\*.*?\*/)*+(\w*)", re.S)
-CONTROL_WORDS = ("BEGIN", "START", "SET", "SHOW", "ROLLBACK", "RELEASE")
+CONTROL_WORDS = ("BEGIN", "START", "SET", "SHOW", "RESET", "ROLLBACK", "RELEASE", "UNLISTEN")
+UNLOCKS = re.compile(
+    r"\s*SELECT\s+(pg_catalog\.)?pg_advisory_unlock\w*\s*\(.*\)(\s+AS\s+\w+)?\s*", re.I
+)
 WRITES = re.compile(r"\s*(WITH\b.*[()]\s*)?(INSERT|UPDATE|DELETE|MERGE)\s", re.I | re.S)
 ONE_CALL = re.compile(r"\s*(CALL|DO)\b[^;]*[;\s]*\Z", re.I)
-NO_QUERY = r"\s*(BEGIN|START|SET|SHOW|LOCK)\b[^;]*"  # PostgreSQL takes no snapshot for these
+NO_QUERY = r"\s*(BEGIN|START|SET|RESET|SHOW|LOCK)\b[^;]*"  # PostgreSQL takes no snapshot for these
 HAS_NO_QUERY = re.compile(rf"({NO_QUERY};)*({NO_QUERY}|\s*)\Z", re.I)
 SETS_MODE_FIRST = re.compile(
     rf"({NO_QUERY};)*{NO_QUERY}\b(ISOLATION|DEFERRABLE|SNAPSHOT|READ\s+WRITE)\b", re.I
@@ -39,9 +42,11 @@ def first_word(text: str) -> str:
 def is_control(text: str) -> bool:
     """Return whether the statements in a text neither write nor lock.
 
-    A former leader must be able to roll back, and PostgreSQL refuses SET TRANSACTION after a mark.
+    A former leader must be able to roll back, and to release what its pooled connection would keep.
+    Besides, PostgreSQL refuses SET TRANSACTION after a mark.
     """
-    return all(first_word(one) in CONTROL_WORDS for one in text.rstrip("; \n").split(";"))
+    statements = text.rstrip("; \n").split(";")
+    return all(first_word(one) in CONTROL_WORDS or UNLOCKS.fullmatch(one) for one in statements)
 
 
 def is_write(text: str) -> bool:

@@ -55,6 +55,12 @@ class TickTerm(ElectedTerm):
         'as in election=election.in_database("NAME", url, ttl=60)'
     )
 
+    @property
+    def latest(self) -> "TickTerm":
+        """A server that a tick has linked lasts as long as the name, which outlasts an outage."""
+        elector = self._running_elector()
+        return (elector.term or self) if isinstance(elector, TickElector) else self
+
     def add_job(self, future: "Future[Any]") -> None:
         """Let the name's term wait for a job, because the lease is renewed until that term ends."""
         assert self.outer is not None
@@ -89,7 +95,8 @@ class TickElector(Elector):
         self.problem.report(
             f"{self.node.name}: a tick of {self._shown()} waits for its lease in the cluster's "
             "database. Either this node cannot use the database, or a node to which it has no "
-            "connection holds the lease",
+            "connection holds the lease. If that is another application, give each its own "
+            "OTPY_CLUSTER_NAME",
             after=0.0 if self.silent else TAKEOVER_TIME,
         )
         self.waiting[ticker] = None

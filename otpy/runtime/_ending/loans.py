@@ -2,6 +2,7 @@
 
 Neither is a member of a term, and a thread may serve other code later on. So a loan is limited: a
 job has the terms until it returns, and a thread until the code that started it has returned.
+Code that otpy has cut short has not returned, so its threads keep the terms for good.
 """
 
 import threading
@@ -14,6 +15,8 @@ from otpy.runtime._ending.origins import JOB, LOAN, Loan, current_loan, current_
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._watch.stalls import Timing, timing_of
 from otpy.runtime.process_state import Process
+from otpy.terms.errors import LeaseLost
+from otpy.terms.reasons import NORMAL, Crash, is_word
 
 if TYPE_CHECKING:
     from otpy.runtime._ending.term import Term
@@ -23,10 +26,13 @@ T = TypeVar("T")
 
 def run_in_terms(terms: list["Term"], function: Callable[..., T], /, *args: Any, **named: Any) -> T:
     """Call a function that works for these terms, whichever thread and context it has."""
-    has_returned = False
-    earlier, JOB.loan = JOB.loan, Loan(terms, lambda: not has_returned)
+    has_returned = is_cut_short = False
+    earlier, JOB.loan = JOB.loan, Loan(terms, lambda: is_cut_short or not has_returned)
     try:
         return function(*args, **named)
+    except LeaseLost:
+        is_cut_short = True
+        raise
     finally:
         has_returned, JOB.loan = True, earlier
 
@@ -40,7 +46,7 @@ def lend_to_thread(thread: threading.Thread, terms: list["Term"]) -> None:
     elif origin is None:
         return
     elif task is not None and task is not getattr(origin.proc, "task", None):
-        lasts = lambda: not task.done()  # noqa: E731 - the task may outlive its callback
+        lasts = lambda: task.cancelled() or not task.done()  # noqa: E731 - it outlives callbacks
     else:
         proc = origin.proc
         lasts = partial(_still_runs, proc, None if proc.server is None else timing_of(proc))
@@ -48,6 +54,11 @@ def lend_to_thread(thread: threading.Thread, terms: list["Term"]) -> None:
 
 
 def _still_runs(proc: Process, callback: Timing | None) -> bool:
-    """Return whether a process still runs its function, or the callback that has this record."""
-    is_same = callback is None or (proc.is_busy and proc.timing is callback)
-    return is_same and (proc.alive or runs_code(proc))
+    """Return whether a process has yet to return from its function, or from this callback."""
+    if not (callback is None or callback.is_last or (proc.is_busy and proc.timing is callback)):
+        return False
+    if proc.alive or runs_code(proc):
+        return True
+    if isinstance(proc.reason, Crash):  # an error of its own counts as a return
+        return proc.reason.type.endswith(("LeaseLost", "SlotLost"))
+    return not is_word(proc.reason, NORMAL)

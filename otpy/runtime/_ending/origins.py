@@ -106,7 +106,9 @@ def terms_of(proc: Process, held: "Term | None" = None) -> list["Term"]:
     innermost = held or proc.term
     if held is None and innermost is not None and innermost.is_left_by(proc):
         innermost = innermost.outer
-    terms = [*outwards(innermost), *proc.started_in]
+    terms = [*outwards(innermost)]
+    for term in proc.started_in:
+        terms.append(term if proc.server is None else term.latest)
     if (former := AFTER_TERM.get()) is not None and former.holder is proc:
         terms.insert(0, former)
     return terms

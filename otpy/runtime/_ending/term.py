@@ -74,6 +74,7 @@ class Term:
     is_elected = False  # True for the term of a ``Leader``, or of a child with ``election=``
     is_leadership = False  # the same, but False for the term of ``election.once``
     fence: Any = None  # how a database can keep this term's code from committing after its end
+    has_node = True  # False for the copy that a job in a pool of OS processes works for
     leases_ticks = False  # True for a name under which servers tick in elected terms
 
     def __init__(self, holder: Process, name: Any, is_leased: bool = False) -> None:
@@ -114,6 +115,11 @@ class Term:
     def may_be_listener(self, proc: Process) -> bool:
         """Return whether a graceful stop may end the loop of a process that works in this term."""
         return True
+
+    @property
+    def latest(self) -> "Term":
+        """The term for which a server works now, if it was started in this one."""
+        return self
 
     def is_left_by(self, proc: Process) -> bool:
         """Return whether ``proc`` held this term, and has since become a follower."""

@@ -62,12 +62,13 @@ class Allowance(NamedTuple):
 
 
 class Timing:
-    """One callback that a check has found running, or that has started a task in a term."""
+    """One callback that a check has found running, or that has started a task or thread in a term."""
 
-    __slots__ = ("allowance", "is_seen", "isolated_stack", "seconds", "tasks")
+    __slots__ = ("allowance", "is_last", "is_seen", "isolated_stack", "seconds", "tasks")
 
     def __init__(self) -> None:
         self.is_seen = False  # True from the first check on
+        self.is_last = False  # True if its server has begun to terminate because of it
         self.tasks: list[Pid] = []
         self.seconds = 0.0
         self.allowance: Allowance | None = None

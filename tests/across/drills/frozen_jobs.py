@@ -184,6 +184,7 @@ FORMS = {
     "global": (global_server, bill),
     "cron": (cron, bill),
     "cron_executor": (cron, bill_in_an_executor),
+    "cron_asyncpg": (cron, bill_with_asyncpg),
     "cron_isolated": (partial(cron, isolated=True), bill),
     "django_cron": (partial(cron, has_ledger=False), bill_with_django),
 }

@@ -9,7 +9,7 @@ from tests.helpers.servers.postgres import Server
 
 WAIT = 60
 # These are ended as soon as their node wakes, which may be before their next statement.
-MAY_BE_ENDED = ("asyncpg", "global", "cron", "cron_isolated", "django_cron")
+MAY_BE_ENDED = ("asyncpg", "global", "cron", "cron_asyncpg", "cron_isolated", "django_cron")
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def postgres():
 @pytest.mark.parametrize("form", FORMS)
 def test_a_frozen_job_doubles_no_number(cluster, postgres, tmp_path, form, is_atomic):
     for package in ("django", "asyncpg"):
-        if form.startswith(package):
+        if package in form:
             pytest.importorskip(package)
     two = cluster(2, **({"cluster": postgres.url()} if form == "global" else {}))
     if form == "global":

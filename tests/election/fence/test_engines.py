@@ -208,6 +208,27 @@ def test_a_leader_sees_what_was_committed_while_it_waited_for_a_table(shop, leve
         assert shop.marks() == 1
 
 
+def test_a_former_leader_may_release_the_locks_of_its_session(shop, driver):
+    engine = shop.engine(driver, isolation_level="AUTOCOMMIT")
+    with Session(shop.leader(), engine) as session:
+        session.send("SELECT pg_advisory_lock(hashtext('report'))::text")
+        shop.successor()
+        with pytest.raises(LeaseLost):
+            session.send(INSERT)
+        assert session.send("SELECT pg_advisory_unlock(hashtext('report')) AS is_released")
+        assert shop.marks() == 0
+
+
+def test_an_unknown_driver_is_refused_only_in_the_database_of_the_election(shop):
+    shop.server.sql("CREATE DATABASE unknown")
+    here, other = shop.engine(), shop.engine(url=shop.server.url(database="unknown"))
+    here.dialect.driver = other.dialect.driver = "unknown"
+    with Session(shop.leader(), other) as session:
+        assert session.send("SELECT 7") == 7
+    with pytest.raises(BadArgument, match=r"not with postgresql\+unknown"):
+        inside(session.server, write, here)
+
+
 def test_two_phases_are_refused_only_in_a_term(shop):
     engine = shop.engine()
 

@@ -1,14 +1,17 @@
 """Jobs of executors and plain threads work for a term only as long as they serve its code."""
 
 import contextvars
+import multiprocessing
 import queue
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from functools import partial
+from multiprocessing.pool import ThreadPool
 
 import pytest
+from sqlalchemy import NullPool, create_engine
 
-from otpy import election, gen_server, process
+from otpy import Task, election, gen_server, process, supervisor
 from otpy.election import LeaseLost
 from otpy.runtime._ending.origins import current_terms
 from otpy.testing import eventually
@@ -110,3 +113,68 @@ def test_a_thread_is_fenced_until_the_callback_that_started_it_returns(shop, job
     assert inside(leader, process.blocking, ask, writer) == "written"
     requests.put(None)
     shared.join()
+
+
+@pytest.mark.parametrize(("error", "expected"), [(LeaseLost, "refused"), (KeyError, "written")])
+def test_a_thread_stays_fenced_if_the_loss_of_the_term_has_ended_its_starter(shop, error, expected):
+    engine, may_write, outcomes = shop.engine(), threading.Event(), queue.Queue()
+
+    class Billing(Job):
+        def handle_cast(self, request, state):
+            threading.Thread(
+                target=lambda: may_write.wait(60) and outcomes.put(attempt(engine))
+            ).start()
+            raise error("the starter ends")
+
+    old = shop.leader(job=Billing)
+    gen_server.cast(old, "bill")
+    eventually(lambda: not process.alive(old))
+    shop.successor()
+    may_write.set()
+    assert outcomes.get(timeout=60) == expected
+
+
+def test_a_thread_stays_fenced_if_its_starter_is_interrupted(shop):
+    engine, may_write, outcomes = shop.engine(), threading.Event(), queue.Queue()
+
+    def listen():
+        threading.Thread(
+            target=lambda: may_write.wait(60) and outcomes.put(attempt(engine))
+        ).start()
+        outcomes.put("started")
+        process.receive()
+
+    tree = supervisor.start_link([supervisor.child_spec((Task, listen), election=shop.election())])
+    assert outcomes.get(timeout=60) == "started"
+    supervisor.stop(tree)
+    shop.leader()
+    may_write.set()
+    assert outcomes.get(timeout=60) == "refused"
+
+
+def attempt_at(url):
+    return attempt(
+        create_engine(url.replace("postgresql", "postgresql+psycopg"), poolclass=NullPool)
+    )
+
+
+SPAWN = multiprocessing.get_context("spawn")
+POOLS = {
+    "ThreadPool": (partial(ThreadPool, 1), lambda pool, url: pool.map(attempt_at, [url])[0]),
+    "Pool": (partial(SPAWN.Pool, 1), lambda pool, url: pool.apply(attempt_at, [url])),
+    "ProcessPoolExecutor": (
+        partial(ProcessPoolExecutor, 1, SPAWN),
+        lambda pool, url: next(pool.map(attempt_at, [url])),
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", POOLS)
+def test_other_pools_fence_the_jobs_of_a_term_and_no_others(shop, kind):
+    (make, run), url = POOLS[kind], shop.server.url()
+    with make() as pool:
+        old = shop.leader()
+        assert inside(old, run, pool, url) == "written"
+        shop.successor()
+        assert inside(old, run, pool, url) == "refused"
+        assert run(pool, url) == "written"
