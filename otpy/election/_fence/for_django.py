@@ -82,9 +82,11 @@ def _guard(database: Any) -> DjangoGuard | None:
         return None
     marks = origins.with_terms(marks_of)
     if not (marks or (insists and origins.with_terms(has_terms))):
-        vars(database).pop(KEY, None)  # the fence no longer knows what happens to the transaction
+        database.__dict__.pop(
+            KEY, None
+        )  # the fence no longer knows what happens to the transaction
         return None
-    return DjangoGuard(database, vars(database).setdefault(KEY, Transaction())).wanting(marks)
+    return DjangoGuard(database, database.__dict__.setdefault(KEY, Transaction())).wanting(marks)
 
 
 def execute(method: Method, cursor: Any, *args: Any, **named: Any) -> Any:
@@ -117,4 +119,4 @@ def end_transaction(method: Method, database: Any) -> None:
     try:
         method(database)
     finally:
-        vars(database).pop(KEY, None)
+        database.__dict__.pop(KEY, None)

@@ -9,7 +9,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial, wraps
 from importlib.machinery import ModuleSpec
 from types import ModuleType
@@ -22,6 +22,7 @@ from otpy.runtime._ending import origins
 from otpy.runtime._ending.loans import lend_to_thread, run_in_terms
 from otpy.runtime._ending.term import Term
 from otpy.terms.errors import BadArgument
+from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
     from otpy.election._fence.for_sqlalchemy import DialectFence
@@ -94,10 +95,10 @@ def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> An
     job = fenced_job(job, terms, is_copied=not has_threads)
     # A thread that the pool starts now does not belong to the caller.
     result: Any = run_in_terms([], submit, pool, job, *args, **named)
-    for term in terms:
-        if isinstance(result, Future) and term.is_leadership and term.fence is not None:
+    for term in terms if isinstance(pool, Executor) else ():
+        if term.is_leadership and term.fence is not None:
             term.add_job(result)
-    return result  # pyright: ignore[reportUnknownVariableType]
+    return result
 
 
 def _submit_to_pool(submit: Any, pool: Any, /, func: Any, *args: Any, **named: Any) -> Any:
@@ -263,7 +264,7 @@ def refuse_block(connection: Any) -> None:
     psycopg commits such a block only if the block has begun the transaction.
     """
     names = ("transaction", "commit", "rollback")
-    if not hasattr(type(connection), "transaction") or vars(connection).keys() & names:
+    if not hasattr(type_of(connection), "transaction") or connection.__dict__.keys() & names:
         return  # the connection is a proxy or one of psycopg2, or has replaced methods
     alive = weakref.ref(connection)  # a connection that the user drops must release its locks
 

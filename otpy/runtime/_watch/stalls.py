@@ -62,7 +62,7 @@ class Allowance(NamedTuple):
 
 
 class Timing:
-    """One callback that a check has found running, or that has started a task or thread in a term."""
+    """One callback that a check has found running, or that has started work in a term."""
 
     __slots__ = ("allowance", "is_last", "is_seen", "isolated_stack", "seconds", "tasks")
 
