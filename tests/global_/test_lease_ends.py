@@ -15,6 +15,7 @@ from otpy import (
     Node,
     Ok,
     Pid,
+    formerly,
     gen_server,
     global_,
     process,
@@ -289,6 +290,7 @@ def test_a_standby_of_a_leased_name_waits_for_who_holds_it_without_a_quorum(
     eventually(lambda: led([*nodes.values()]) == row(nodes["b"]).pid)
 
 
+@formerly("tests.global_.leaders:Leader")
 class Plain(Leader):
     def init(self, arg: Global) -> Ok[Any]:
         return Ok("leads")
