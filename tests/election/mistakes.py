@@ -171,8 +171,8 @@ MISTAKES = {
         ),
         "the store does not get the ttl": Mistake(
             "election/_in_database.py",
-            "self._full_name, self.path, self.ttl)",
-            "self._full_name, self.path)",
+            "full_name(self), self.path, self.ttl)",
+            "full_name(self), self.path)",
         ),
         "a term is taken a little early": Mistake(
             SQLITE, "extended_until) > now", "extended_until) > now + 150_000"

@@ -1,6 +1,7 @@
 """Which code is fenced: each kind of child, its helpers, and the ends of a term."""
 
 import asyncio
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -27,6 +28,7 @@ from otpy import (
     task,
 )
 from otpy.election import LeaseLost
+from otpy.election.store import Acquired
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Clerk, Job, inside, leads, write
 from tests.helpers.waiting import until
@@ -43,9 +45,10 @@ def hold(url):
         with engine.begin() as connection:
             connection.execute(text(INSERT))
             connection.execute(text("SELECT pg_sleep(60)"))
-    except LeaseLost:
-        with psycopg.connect(url) as unfenced:
-            unfenced.execute("INSERT INTO invoice VALUES (-1)")
+    finally:  # elsewhere, the loss of the term would interrupt this
+        if isinstance(sys.exception(), LeaseLost):
+            with psycopg.connect(url) as unfenced:
+                unfenced.execute("INSERT INTO invoice VALUES (-1)")
 
 
 async def hold_on_a_thread(url):
@@ -137,11 +140,14 @@ SLEEPERS = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
 
 @pytest.mark.parametrize("kind", CHILDREN)
-def test_the_successor_ends_the_transaction_of_each_kind_of_child(shop, kind):
+def test_the_successor_ends_the_transaction_of_each_kind_of_child(shop, node, kind):
     child = supervisor.child_spec(CHILDREN[kind](shop.server.url()), election=shop.election())
     tree = supervisor.start_link([child])
     until(lambda: shop.server.sql(SLEEPERS))
-    shop.successor()
+    shop.expire()
+    # One node may not run another class in this election, so the test takes the row itself.
+    successor = shop.election().store("successor", node.clock.boottime)
+    assert isinstance(successor.acquire(None, 60), Acquired)
     assert not shop.server.sql(SLEEPERS)
     if kind not in ("Isolated", "IsolatedAsync", "IsolatedTask"):  # these may be killed
         until(lambda: shop.server.sql("SELECT number FROM invoice") == [(-1,)])
