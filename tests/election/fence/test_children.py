@@ -4,6 +4,7 @@ import asyncio
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 
 import psycopg
@@ -104,7 +105,11 @@ async def hold_in_the_loops_executor(url):
 
 
 def hold_in_a_thread(url):
-    thread = threading.Thread(target=hold, args=(url,))
+    def run():
+        with suppress(LeaseLost):
+            hold(url)
+
+    thread = threading.Thread(target=run)
     thread.start()
     thread.join()
 
