@@ -32,6 +32,7 @@ class Plan(NamedTuple):
     def has_read(self):
         self.note("read")
         until(lambda: self.host == "b" or Path(self.folder, "go").exists(), 120)
+        self.note("goes on")
 
     def engine(self, driver="psycopg", **options):
         from sqlalchemy import create_engine
@@ -127,6 +128,14 @@ def leader(job, plan):
     return Billing
 
 
+def async_leader(job, plan):
+    class Billing(Leader, election=chosen(plan), every=3600):
+        async def handle_tick(self, state):
+            await job(plan)
+
+    return Billing
+
+
 def timer(job, plan):
     """The leader's timer comes after its term, and ``surrendered`` does not cancel it."""
 
@@ -179,7 +188,7 @@ FORMS = {
     "executor": (leader, bill_in_an_executor),
     "thread": (leader, bill_in_a_thread),
     "run_in_executor": (elected_task, bill_in_the_loops_executor),
-    "asyncpg": (elected_task, bill_with_asyncpg),
+    "asyncpg": (async_leader, bill_with_asyncpg),
     "timer": (timer, write),
     "global": (global_server, bill),
     "cron": (cron, bill),

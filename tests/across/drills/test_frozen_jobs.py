@@ -9,7 +9,7 @@ from tests.helpers.servers.postgres import Server
 
 WAIT = 60
 # These are ended as soon as their node wakes, which may be before their next statement.
-MAY_BE_ENDED = ("asyncpg", "global", "cron", "cron_asyncpg", "cron_isolated", "django_cron")
+MAY_BE_ENDED = ("global", "cron", "cron_asyncpg", "cron_isolated", "django_cron")
 
 
 @pytest.fixture
@@ -41,6 +41,8 @@ def test_a_frozen_job_doubles_no_number(cluster, postgres, tmp_path, form, is_at
     start("b")
     await_note("b billed")
     (tmp_path / "go").touch()
+    if form == "cron_isolated":  # its OS process is not frozen, so let it get ahead of its node
+        await_note("a goes on")
     two.resume("a")
     if form != "cron_isolated":  # a kill leaves no time for a note
         await_note("a ended")
