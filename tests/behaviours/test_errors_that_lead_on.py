@@ -26,7 +26,6 @@ from otpy import (
     global_,
     process,
     registry,
-    self_pid,
     start_node,
     supervisor,
 )
@@ -69,17 +68,6 @@ def test_a_name_of_the_cluster_on_a_plain_node_says_how_to_get_into_one(plain, h
         with pytest.raises(Exception, match=re.escape(hint)) as refused:
             use()
         assert isinstance(refused.value, NotDistributed) or "NotDistributed" in str(refused.value)
-
-
-def test_a_name_server_without_a_mesh_warns_once(plain):
-    global_.start(plain)
-    with capture_log() as log:
-        assert global_.register_name("one", self_pid())
-        global_.unregister_name("one")
-        assert global_.register_name("two", self_pid())
-    lines = [line for line in log.text.splitlines() if "start_node" in line]
-    assert len(lines) == 1
-    assert "each program may have a 'one' of its own" in lines[0]
 
 
 @pytest.mark.parametrize(

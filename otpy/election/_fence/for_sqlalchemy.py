@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any, TypeVar
+from weakref import WeakSet
 
 from sqlalchemy import Connection, Engine
 from sqlalchemy.engine import ExceptionContext
@@ -49,11 +50,13 @@ class DialectFence:
         self.dialect = dialect
         self.insists = False
         self.checked = set[Place]()  # the places for which the engine's rights have been checked
+        self.watched = WeakSet[Transaction]()  # the open transactions that a guard has seen
 
     def wrappers(self) -> dict[str, Callable[..., None]]:
         """Return the wrapper for each method of the dialect."""
         return {
-            "do_begin": self._begin,
+            "do_begin": self._forgetting,
+            "do_rollback": self._forgetting,
             "do_execute": self._execute,
             "do_executemany": self._execute,
             "do_execute_no_params": self._execute,
@@ -73,7 +76,8 @@ class DialectFence:
         if self.dialect.name != "sqlite" and self.dialect.driver not in DRIVERS:
             self._refuse_driver(pooled, {mark.place.database for mark in marks})
             return None
-        return EngineGuard(self, pooled, info.setdefault(KEY, Transaction())).wanting(marks)
+        self.watched.add(transaction := info.setdefault(KEY, Transaction()))
+        return EngineGuard(self, pooled, transaction).wanting(marks)
 
     def _refuse_driver(self, pooled: Any, databases: set[str]) -> None:
         """Raise ``BadArgument`` if a driver that otpy does not know may lead to these databases."""
@@ -82,15 +86,22 @@ class DialectFence:
             if cursor.fetchone()[0] in databases:
                 raise unsupported(f"{self.dialect.name}+{self.dialect.driver}")
 
-    def _begin(self, begin: Callable[..., None], pooled: Any) -> None:
-        pooled.info.pop(KEY, None)
-        begin(pooled)
+    def _forgetting(self, method: Callable[..., None], pooled: Any) -> None:
+        """Call a method that begins or ends a transaction."""
+        method(pooled)
+        if self.watched and (info := _info_of(pooled)) is not None:
+            info.pop(KEY, None)
 
     def _execute(
         self, execute: Callable[..., None], cursor: Any, sql: str, *rest: Any, **named: Any
     ) -> None:
+        must_check = len(self.checked) < len(PLACES)
+        # Most statements of web requests end here, before the look at their connection.
+        if not (must_check or self.watched or origins.with_terms(has_terms)):
+            execute(cursor, sql, *rest, **named)
+            return
         pooled = (named.get("context") or rest[-1]).root_connection.connection
-        if len(self.checked) < len(PLACES):
+        if must_check:
             self._check_rights(pooled)
         if guard := self._guard(pooled):
             guard.execute(sql, partial(execute, cursor, sql, *rest, **named))
@@ -105,7 +116,7 @@ class DialectFence:
 
     def _commit(self, commit: Callable[..., None], pooled: Any) -> None:
         if guard := self._guard(pooled):
-            guard.commit(partial(commit, pooled))
+            guard.commit(partial(self._forgetting, commit, pooled))
         else:
             commit(pooled)
 

@@ -18,7 +18,13 @@ from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from otpy._system.forks import register_at_fork
-from otpy.runtime._current import THREAD, THREADS_INHERIT, current_or_none, is_plain_thread
+from otpy.runtime._current import (
+    TASK_PROCESS,
+    THREAD,
+    THREADS_INHERIT,
+    current_or_none,
+    is_plain_thread,
+)
 from otpy.runtime.process_state import Process
 
 if TYPE_CHECKING:
@@ -83,6 +89,10 @@ def with_terms(function: Callable[..., T], *args: Any) -> T:
 
 def current_terms() -> list["Term"]:
     """Return the terms for which the calling code works, the innermost first."""
+    # The fence asks before each statement, so a web request gets its answer without further calls.
+    is_plain = THREAD.proc is None and TASK_PROCESS.get() is None and ORIGIN.get() is None
+    if is_plain and JOB.loan is None and not hasattr(threading.current_thread(), LOAN):
+        return []
     origin = current_origin()
     if (loan := current_loan(origin)) is not None:
         return loan.terms
