@@ -29,17 +29,18 @@ class SlotMark(Mark):
 
     @property
     def lock(self) -> int:
+        """The key of the advisory lock. All versions of otpy must compute the same key."""
         return lock_key(f"otpy slot\0{self.schema}\0{self.name}\0{self.candidate}\0{self.token}")
 
     @cached_property
     def statements(self) -> tuple[str, ...]:
         # With its values in the block, each run would take an entry in ``pg_stat_statements``.
         values = (
-            f"SELECT set_config('otpy.lock', '{self.lock:d}', true), "
-            f"set_config('otpy.query', {self.query}, true) IS NULL"
+            f"SELECT set_config('otpy_fence.lock', '{self.lock:d}', true), "
+            f"set_config('otpy_fence.query', {self.query}, true) IS NULL"
         )
-        lock, query = "current_setting('otpy.lock')::bigint", "current_setting('otpy.query')"
-        return values, self.block(lock, query)
+        lock = "current_setting('otpy_fence.lock')::bigint"
+        return values, self.block(lock, "current_setting('otpy_fence.query')")
 
     @property
     def condition(self) -> str:
