@@ -27,7 +27,7 @@ from otpy.simulation.cluster import ClusterSimulation
 
 A, B = "a@sim", "b@sim"
 NAME = Global("report")
-STORED = election.in_database("report", "postgresql://127.0.0.1:1/shop")
+STORED = election.Memory("report")
 DAY = 86400
 
 
@@ -129,6 +129,7 @@ def test_a_node_without_a_mesh_refuses_a_ticking_global():
 
 @pytest.mark.parametrize(("cluster", "tickers"), [("postgresql://db/shop", {A}), (None, {A, B})])
 def test_a_simulated_split_has_one_ticker_if_the_cluster_has_a_database(cluster, tickers):
+    pytest.importorskip("psycopg")
     ticks = []
     with simulation(cluster=cluster) as sim:
         for name in (A, B):
