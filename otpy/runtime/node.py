@@ -171,8 +171,8 @@ class Node:
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
         self.listings: dict[str, Listing] = {}  # the listings of named things, by kind
-        # True once an election has started on this node. Until then, new processes skip the
-        # tracking of terms in ``_ending/origins.py``.
+        # True once an election or a fenced cron job has started on this node. Until then, new
+        # processes skip the tracking of terms in ``_ending/origins.py``.
         self.has_elections = False
         # For each leased term that lasts, the threads that have begun while a supervisor was
         # starting a child outside that term. ``_ending/leftovers.py`` does not blame it for them.

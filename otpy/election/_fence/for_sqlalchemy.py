@@ -84,7 +84,11 @@ class DialectFence:
         with closing(pooled.dbapi_connection.cursor()) as cursor:
             cursor.execute("SELECT current_database()")
             if cursor.fetchone()[0] in databases:
-                raise unsupported(f"{self.dialect.name}+{self.dialect.driver}")
+                raise BadArgument(
+                    "this code must be fenced in this database, which works with the drivers "
+                    f"{', '.join(DRIVERS)}, but not with postgresql+{self.dialect.driver}. Use one "
+                    "of them for this engine"
+                )
 
     def _forgetting(self, method: Callable[..., None], pooled: Any) -> None:
         """Call a method that begins or ends a transaction."""

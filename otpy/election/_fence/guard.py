@@ -35,10 +35,6 @@ IDLE = 0  # libpq's transaction status when no transaction is open
 NOT_WRITABLE = "25006"  # the SQLSTATE of a write in a read-only transaction
 ENDS = re.compile(r"\s*(COMMIT|END|ROLLBACK|ABORT)\b(?P<savepoint>(\s+\w+)?\s+TO\b)?", re.I)
 PREPARES = re.compile(r"\s*PREPARE\s+TRANSACTION\b", re.I)
-USE_THE_TOKEN = (
-    "Send election.lease().token with your writes, and let the database refuse a token "
-    "that is lower than the highest that it has seen"
-)
 MISSING_RIGHTS = (
     "the role of an engine or alias lacks a right that the fence needs for %s in the database %r. "
     "Without SELECT, each transaction of a leader or job is slower. Without pg_signal_backend, a "
@@ -300,7 +296,8 @@ class Guard(ABC):
         if self.needed_marks():
             raise BadArgument(
                 "the fence cannot cover a two-phase transaction, which outlives its connection. "
-                f"Hold the election in another database. {USE_THE_TOKEN}"
+                "Use an ordinary transaction, or give up the fence by holding the election or the "
+                "ledger in another database. A leader can then check its lease.token instead"
             )
 
     def _explain_write(self) -> LeaseLost | None:
@@ -331,5 +328,6 @@ def unsupported(what: str) -> BadArgument:
     """Return the error for a database or driver that cannot be fenced."""
     return BadArgument(
         "the fence works with PostgreSQL, through psycopg, psycopg2, asyncpg or pg8000, and with "
-        f"SQLite, but not with {what}. {USE_THE_TOKEN}"
+        f"SQLite, but not with {what}. Instead, send election.lease().token with your writes, and "
+        "let the database refuse a token that is lower than the highest that it has seen"
     )
