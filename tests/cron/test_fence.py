@@ -9,6 +9,9 @@ import pytest
 from sqlalchemy import text
 
 from otpy import Cron, OtpyError, ProcessExit, cron, process, self_pid, supervisor, task
+from otpy.cron._fence import mark_of, sweep
+from otpy.cron.claims import Claim
+from otpy.cron.postgres import PostgresDatabase
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Shop, write
@@ -180,3 +183,23 @@ def test_a_statement_with_autocommit_does_not_outlast_its_attempt(shop):
         supervisor.stop(tree)
         blocker.rollback()
     assert (late[0].result(), shop.invoices()) == ("LeaseLost", 0)
+
+
+def test_a_takeover_waits_for_a_transaction_that_it_may_not_end_and_names_the_grant(shop, caplog):
+    sql, claim = shop.server.sql, Claim("job", "slot", None, 1)
+    sql(
+        "CREATE ROLE keeper LOGIN; CREATE ROLE clerk LOGIN; GRANT CREATE ON SCHEMA public TO keeper"
+    )
+    ledger = shop.closing(PostgresDatabase(shop.server.url("keeper")))
+    ledger.open()
+    frozen = shop.connection(shop.server.url("clerk"))
+    frozen.execute(mark_of(claim, ledger.place).blind_statement)
+
+    def may_take_over():
+        with ledger.turn() as made:
+            return sweep(made, claim, ledger.place)
+
+    assert not may_take_over()
+    frozen.execute("SELECT 1")
+    sql(caplog.text.partition("must run: ")[2].partition("\n")[0])
+    until(may_take_over)
