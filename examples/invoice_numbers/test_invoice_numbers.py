@@ -2,27 +2,16 @@
 
 import logging
 import os
-import subprocess
-import sys
+import sqlite3
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from examples.invoice_numbers.invoice_numbers import LOG, children, number, numbering
 from otpy import CallExit, Pid, election, erpc, process, supervisor
-from otpy.testing import Cluster
-
-# If the leader froze while renewing its term, it would keep SQLite's file locked, and nobody could
-# succeed it. So another program holds that lock while it sends the signal.
-FREEZER = """
-import os, signal, sqlite3
-if path := os.environ["DATABASE_URL"].partition("sqlite:///")[2]:
-    connection = sqlite3.connect(path, timeout=30)
-    connection.execute("BEGIN EXCLUSIVE")
-os.kill(os.getppid(), signal.SIGSTOP)
-"""
+from otpy.testing import Cluster, eventually
 
 
 @pytest.fixture
@@ -41,22 +30,31 @@ def leader() -> str | None:
     return pid.node if isinstance(pid, Pid) else None
 
 
-def freeze(record: logging.LogRecord) -> bool:
-    """Stop this program, which has just read the last number."""
-    LOG.removeFilter(freeze)
-    subprocess.run([sys.executable, "-c", FREEZER], check=True)
-    return True
+def number_slowly(order: str, go_on: Path) -> None:
+    """Ask for a number, and hold up the leader after it has read the last one."""
 
+    def hold_up(record: logging.LogRecord) -> bool:
+        LOG.removeFilter(hold_up)
+        LOG.info("the last number has been read")
+        return eventually(go_on.exists, 60.0)
 
-def number_and_freeze(order: str) -> None:
-    LOG.addFilter(freeze)
+    LOG.addFilter(hold_up)
     with suppress(CallExit):
         number(order)
     LOG.info("the frozen request is over")
 
 
+def freeze(nodes: Cluster, node: str, url: str) -> None:
+    # If the node froze while renewing its term, it would keep SQLite's file locked, and nobody
+    # could succeed it. So the test holds that lock until the node has stopped.
+    path = url.partition("sqlite:///")[2] or ":memory:"
+    with closing(sqlite3.connect(path, timeout=30)) as connection:
+        connection.execute("BEGIN EXCLUSIVE")
+        nodes.pause(node)
+
+
 def test_a_frozen_leader_does_not_repeat_a_number(
-    cluster: Callable[..., Cluster], url: str
+    cluster: Callable[..., Cluster], url: str, tmp_path: Path
 ) -> None:
     two = cluster(2)
     a, b = two.nodes
@@ -64,7 +62,11 @@ def test_a_frozen_leader_does_not_repeat_a_number(
     assert two.call(a, number, "first") == 1
     two.call(b, start, url)
 
-    two.call(b, erpc.cast, a, number_and_freeze, "frozen")
+    go_on = tmp_path / "go on"
+    two.call(b, erpc.cast, a, number_slowly, "frozen", go_on)
+    two.wait_for(lambda: "the last number has been read" in two.logs(a), 30.0)
+    freeze(two, a, url)
+    go_on.touch()
     two.wait_for(lambda: two.call(b, leader) == b, 30.0)
     assert two.call(b, number, "second") == 2
 
