@@ -134,14 +134,15 @@ The row has only the node's public key, while the secret key stays in memory. So
 that runs on a copy of the database cannot join production. A cluster's name, on the other hand, is
 no security boundary, because any application with access to the table can use any name.
 
-If you give the nodes a cookie, they accept only rows that are signed with it. They do not use the
-file ``~/.otpy/cookie`` for this, so set ``OTPY_COOKIE`` or ``OTPY_COOKIE_FILE``.
+Nodes accept only rows that are signed with their cookie. They do not use the file
+``~/.otpy/cookie`` for this, so set ``OTPY_COOKIE`` or ``OTPY_COOKIE_FILE``. If a row with another
+cookie, or with none, was renewed in the last 10 seconds, a starting node waits for it to expire.
+If the row is renewed instead, its node is alive, and the start fails. The rows of scripts and
+commands do not count, because they run no jobs.
 
 A new node normally connects to the listed nodes in a fraction of a second. If one does not answer,
 for example because its host has just lost power, the start goes on after at most 15 seconds (the
-option ``sync_nodes_timeout``). A development server that has production's URL but cannot connect
-delays each start in the same way, and makes production report ``cluster_apart``. A node that loses
-its row stays in the cluster.
+option ``sync_nodes_timeout``). A node that loses its row stays in the cluster.
 
 A killed node leaves its row behind for ten minutes, so a crash loop can leave hundreds of rows. You
 do not have to delete them. A new node dials the rows that were renewed in the last 10 seconds, a
@@ -185,11 +186,10 @@ cannot reach it.
 Deleting a node's row from ``otpy_nodes`` does not expel it, because the node writes the row again
 and its peers remember its key. If you cannot simply stop the node:
 
-1. Change the database password, and end the sessions that were opened with the old one. Change
-   the cookie too, if you have one.
-2. Stop all your nodes. A rolling restart is not enough, because the old nodes would pass the key
+1. Stop all your nodes. A rolling restart is not enough, because the old nodes would pass the key
    on to the new ones.
-3. Run ``DELETE FROM otpy_nodes``, and start the nodes with the new URL.
+2. Change the database password, and end the sessions that were opened with the old one.
+3. Start the nodes with the new URL and a new cookie.
 
 ## Stopping a node
 

@@ -17,13 +17,14 @@ from functools import partial
 
 from msgspec.structs import asdict, replace
 
-from otpy._joining.meeting import Meeting
+from otpy._joining.meeting import READ_INTERVAL, Meeting
 from otpy._joining.roster import KEPT_TIME, Apart, Roster, Row, proof_of
-from otpy._joining.table import NodeTable, patiently
+from otpy._joining.table import NodeTable, is_stopped_within, patiently
 from otpy._system import clocks
 from otpy.distribution._causes import misleading_name
 from otpy.distribution._listing import KEY_REFUSED
 from otpy.distribution._machines.dialing import Entry
+from otpy.distribution._releases import IncompatibleNodeError
 from otpy.distribution.cookie import signing_key
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.strategies import OnFound
@@ -65,12 +66,11 @@ class TableListing:
 
     mesh: Mesh
 
-    def __init__(self, table: NodeTable, cookie: str | None, until: float) -> None:
+    def __init__(self, table: NodeTable, cookie: str, until: float) -> None:
         self.secret, self.key = new_key_pair()
         self.table = table
         self._until = until
-        signing = None if cookie is None else signing_key(cookie)
-        self._proof = partial(proof_of, cluster=table.cluster, signing_key=signing)
+        self._proof = partial(proof_of, cluster=table.cluster, signing_key=signing_key(cookie))
         # For each unknown public key, the callbacks of the handshakes that wait for a decision.
         self._unknown: dict[str, list[Answer]] = {}
         self.is_starting = True
@@ -134,6 +134,8 @@ class TableListing:
             self._other_schemas = self.table.other_schemas()
         else:
             self.table.warn_if_exposed()
+        if not self.mesh.hidden:
+            self._outwait_strangers()
         patiently(self._renew, self._until)
         meeting = None
         if seconds > 0:
@@ -141,8 +143,7 @@ class TableListing:
         start_thread(self.thread)
         self.mesh.wire.soon(self._on_read)
         if not self.mesh.hidden and (strangers := self.roster.strangers()):
-            # Warn at once, because these nodes' keys are refused and waiting would not help.
-            LOG.warning("%s", self._apart_text(strangers))
+            raise self._refusal(strangers)  # they are starting at the same moment
         missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]
         if late and not (self.mesh.hidden or self.mesh.releases.conflict):
@@ -150,6 +151,28 @@ class TableListing:
                 raise NodeError(f"{self._me.name} cannot join {late[0].name}, because {why}")
             LOG.warning("the start goes on after %g s: %s", seconds, self._apart_text(late))
         self.is_starting = False
+
+    def _outwait_strangers(self) -> None:
+        """Return once no service with another cookie has a fresh row. Raises ``NodeError``.
+
+        Only a renewal tells a live node from one that has just been killed. This node has no row
+        yet, so a node with a wrong cookie does not keep the right ones from starting.
+        """
+        ages: dict[str, float] = {}
+        while True:
+            patiently(self._read, self._until)
+            strangers = self.roster.strangers()
+            if not strangers:
+                return
+            live = [row for row in strangers if row.age < ages.get(row.key, 0.0)]
+            if live or clocks.monotonic() > self._until or is_stopped_within(READ_INTERVAL):
+                raise self._refusal(live or strangers)
+            ages = {row.key: row.age for row in strangers}
+
+    def _refusal(self, strangers: list[Row]) -> NodeError:
+        return IncompatibleNodeError(
+            f"this node cannot join {self._named(strangers)}, so both would run the same jobs"
+        )
 
     # Renewing the row and reading the table, on the listing's thread.
 
@@ -298,7 +321,7 @@ class TableListing:
     def _apart_text(self, rows: list[Row]) -> str:
         text = (
             f"{self._me.name} at {self._me.place} has no connection to {self._named(rows)}. They "
-            "run with the same database, and each may run a job of one Global name"
+            "run with the same database, and each side may have its own holder of a Global name"
         )
         is_network = any(self._cause(row) in OF_NETWORK for row in rows)
         return f"{text}. {REMEDIES}" if is_network else text

@@ -1,8 +1,8 @@
 """Decides from the table's rows which nodes to admit, to dial and to report as unreachable.
 
-Rules. A node admits the key of every row that is signed with the node's cookie. A node without a
-cookie admits the keys of unsigned rows. A killed node leaves its row behind, and its successor may
-have the same name or address. So among such rows only the one that was written last is dialed.
+Rules. A node admits the key of every row that is signed with the node's cookie. A killed node
+leaves its row behind, and its successor may have the same name or address. So among such rows only
+the one that was written last is dialed.
 
 A service is *apart* if it keeps writing its row but is not connected. Each service has its own
 timer, so that the short delays of several starting nodes do not add up. A timer advances only when
@@ -20,6 +20,11 @@ FORMAT = 1
 FRESH_TIME = 10.0  # a node is dialed for this many seconds after it last wrote its row
 KEPT_TIME = 600.0  # a row is deleted this many seconds after its last write
 KEY = re.compile(r"[0-9a-f]{64}")
+OTHER_COOKIE = (
+    "it has another cookie; give all nodes the same OTPY_COOKIE, or each application its own "
+    "OTPY_CLUSTER_NAME"
+)
+NO_COOKIE = "it has no cookie; stop all nodes, and start them with the same OTPY_COOKIE"
 
 
 class Row(Entry, frozen=True):
@@ -51,10 +56,8 @@ class Row(Entry, frozen=True):
         return self.age < FRESH_TIME
 
 
-def proof_of(row: Row, cluster: str, signing_key: bytes | None) -> str:
-    """Return a row's signature, made with the cookie's key, or "" if there is no cookie."""
-    if signing_key is None:
-        return ""
+def proof_of(row: Row, cluster: str, signing_key: bytes) -> str:
+    """Return a row's signature, made with the cookie's key."""
     signed = "\0".join([cluster, row.name, row.address])
     return hmac.digest(signing_key, signed.encode(), "sha256").hex()
 
@@ -81,10 +84,7 @@ class Roster:
                 self.obstacles[row.key] = "it runs a later version of otpy; upgrade this node"
                 continue
             if not hmac.compare_digest(row.proof.encode(), proof(row).encode()):
-                self.obstacles[row.key] = (
-                    "it has another cookie, or only one of the two has a cookie; give all nodes "
-                    "the same OTPY_COOKIE"
-                )
+                self.obstacles[row.key] = OTHER_COOKIE if row.proof else NO_COOKIE
                 continue
             self.keys.add(row.key)
             if row.name == me.name or row.name in self.peers:

@@ -22,11 +22,13 @@ from otpy._system.sockets import plain_host, source_address
 from otpy.cluster.options import NodeOptions
 from otpy.distribution._listing import NoDatabase, is_none
 from otpy.distribution._machines.dialing import bare
+from otpy.distribution.cookie import MAKE_COOKIE, cookie_of
 from otpy.distribution.start import MeshOptions, _is_all
 from otpy.distribution.strategies import Here, OpenDirectory
+from otpy.runtime._test_program import is_test_program
 from otpy.runtime.arguments import checked_path
 from otpy.runtime.framework import JOINED
-from otpy.terms.errors import BadArgument, NodeError, StoreRefused
+from otpy.terms.errors import BadArgument, NodeError, StoreError, StoreRefused, WeakCookie
 from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address
@@ -35,6 +37,11 @@ Options = TypeVar("Options", bound=MeshOptions)
 Kind = Literal["none", "sqlite", "postgres", "mysql"]
 TABLES = {"postgres": PostgresTable, "mysql": MySQLTable}
 SETTING = "OTPY_CLUSTER or cluster="
+NO_COOKIE = (
+    f"{SETTING} names a database, so the cluster needs a cookie. Give all its nodes and commands "
+    f"the same secret in OTPY_COOKIE. If it has none yet, make one with: {MAKE_COOKIE}"
+)
+TEST_COOKIE = secrets.token_hex(32)  # shared by the nodes in an OS process that runs tests
 LOOPBACK = "127.0.0.1"
 # These addresses are used to find this host's address on the default route. They are reserved for
 # documentation, so no more specific route should match them.
@@ -97,6 +104,19 @@ def check_setting(options: MeshOptions) -> None:
             table(database, name, False)  # this parses the URL, and does not connect
 
 
+def check_has_cookie(options: MeshOptions) -> None:
+    """Raise ``WeakCookie`` if the setting needs a cookie, and there is none. Does not connect."""
+    if _cookie(options) is None:
+        with suppress(StoreError):  # the URL's function may work by the time the node starts
+            if _present_kind(database_of(options.cluster)) in TABLES:
+                raise WeakCookie(NO_COOKIE)
+
+
+def _cookie(options: MeshOptions) -> str | None:
+    """Return the cookie that signs the rows. It is never the user's file, which one host has."""
+    return options.cookie or cookie_of(os.environ) or (TEST_COOKIE if is_test_program() else None)
+
+
 @contextmanager
 def applied(
     name: str, options: Options, seconds: float
@@ -111,16 +131,19 @@ def applied(
         full_name = _completed(name, _given_host(options) or LOOPBACK)
         yield full_name, replace(_on_this_machine(options, cluster), is_apart=kind == "none")
         return
+    cookie = _cookie(options)
+    if cookie is None:
+        raise WeakCookie(NO_COOKIE)
     try:
         table = TABLES[kind](database, cluster, not options.inspects)
     except StoreRefused as error:  # the database driver is not installed
         raise NoDatabase(f"{SETTING} cannot be used: {error}") from None
-    listing = TableListing(table, options.cookie, until)
+    listing = TableListing(table, cookie, until)
     try:
         if "@" not in name:
             name = _completed(name, _given_host(options) or _own_address(table, until))
         listed = replace(options, listing=listing, directory=None, discovery=[])
-        yield name, replace(listed, cluster=database, cluster_name=cluster)
+        yield name, replace(listed, cookie=cookie, cluster=database, cluster_name=cluster)
     except BaseException:
         listing.close()
         raise

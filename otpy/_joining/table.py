@@ -46,9 +46,14 @@ PURGE: LiteralString = "DELETE FROM otpy_nodes WHERE ABS({age}) > %(seconds)s"
 GRANT = "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_nodes TO your_role;"
 
 
+def is_stopped_within(seconds: float) -> bool:
+    """Pause the start of a node, and return whether its program has been asked to stop."""
+    return (STOP_ASKED.get() or Event()).wait(seconds)
+
+
 def patiently(work: Callable[[], T], until: float) -> T:
     """Call ``work``, and retry while the database is unavailable. Raises ``NodeError``."""
-    is_logged, stop_asked = False, STOP_ASKED.get() or Event()
+    is_logged = False
     while True:
         try:
             return work()
@@ -67,7 +72,7 @@ def patiently(work: Callable[[], T], until: float) -> T:
         if not is_logged:
             is_logged = True
             LOG.warning("the node waits for the cluster's database: %s", why)
-        if stop_asked.wait(RETRY_PAUSE):
+        if is_stopped_within(RETRY_PAUSE):
             raise NoDatabase("the program was stopped while it waited for the cluster's database")
 
 

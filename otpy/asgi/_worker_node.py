@@ -47,10 +47,11 @@ def worker_node(
     ``start_node``, which also lists the errors.
 
     **With a database.** If you pass ``cluster=`` or set ``OTPY_CLUSTER``, the workers of all hosts
-    meet through that database. ``cluster_name`` then defaults to ``OTPY_CLUSTER_NAME``, and
-    ``host`` to ``OTPY_HOST``. Each worker gets a unique name, and takes the first free port from
-    ``port`` on. Behind NAT, write ``worker_node("web@OUTER_ADDRESS", host="0.0.0.0", port=9100)``,
-    and forward that range of ports under the same numbers.
+    meet through that database. They need a cookie, or this function raises ``WeakCookie``.
+    ``cluster_name`` then defaults to ``OTPY_CLUSTER_NAME``, and ``host`` to ``OTPY_HOST``. Each
+    worker gets a unique name, and takes the first free port from ``port`` on. Behind NAT, write
+    ``worker_node("web@OUTER_ADDRESS", host="0.0.0.0", port=9100)``, and forward that range of ports
+    under the same numbers.
 
     **Without a database.** The workers of one host always find each other. Unless you pass
     ``directory``, they also find the nodes in ``OTPY_DIRECTORY``. To connect several hosts, put
@@ -115,12 +116,12 @@ def worker_node(
 def joined_options(given: dict[str, Any]) -> NodeOptions | None:
     """Return the options of a worker's node, or None if no ``cluster`` is configured.
 
-    Raises ``BadArgument``.
+    Raises ``BadArgument`` and ``WeakCookie``.
     """
     if not (setting := cluster_options(given)):
         return None
     # Imported late, so that a worker without a ``cluster`` does not load the database code.
-    from otpy._joining.setting import check_setting
+    from otpy._joining.setting import check_has_cookie, check_setting
 
     completed = {
         "cookie": cookie_of(os.environ) if given.get("cookie") is None else given["cookie"],
@@ -131,6 +132,7 @@ def joined_options(given: dict[str, Any]) -> NodeOptions | None:
     }
     options = NodeOptions(**all_in_seconds(given | setting | completed))
     check_setting(options)
+    check_has_cookie(options)
     return options
 
 

@@ -26,7 +26,7 @@ OLDEST_RELEASE = "0.9"  # the oldest release that shares a cluster with this one
 
 
 class IncompatibleNodeError(NodeError):
-    """The cluster has a node whose release is too old or too new for this one."""
+    """The cluster has a node that this one cannot connect to, because of its release or cookie."""
 
 
 def _numbers(version: str) -> list[int]:

@@ -26,6 +26,7 @@ MIN_LENGTH = 20  # characters
 MARK = "\ufeff"  # the byte-order mark that editors put before a text
 _CURVE, _GOSSIP, _ROWS = b"otpy curve key 1", b"otpy gossip key 1", b"otpy nodes key 1"
 GIVE_COOKIE = "give cookie=, or set OTPY_COOKIE for a web worker"
+MAKE_COOKIE = 'python -c "import secrets; print(secrets.token_hex(32))"'
 OR_REMOVE = "or remove it: a new one is made, which nodes with the old cookie refuse"
 
 
@@ -86,7 +87,7 @@ def check_strength(cookie: str, host: str) -> None:
     if not local:
         raise WeakCookie(
             f"the cookie has {len(cookie)} characters and the node would listen on {host}; "
-            f"beyond loopback it needs at least {MIN_LENGTH}"
+            f"beyond loopback it needs at least {MIN_LENGTH}. Make one with: {MAKE_COOKIE}"
         )
 
 

@@ -199,8 +199,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
         host = announced  # a node in memory has a single address
         finding, transport = NetworkFinding(options.network), options.network.transport
     elif options.listing is not None:
-        if options.cookie is not None:
-            check_strength(options.cookie, host)
+        check_strength(options.cookie or "", host)
         finding, transport = options.listing, _sockets(node, options, options.listing.secret)
     else:
         secret = stored_cookie() if options.cookie is None else options.cookie

@@ -56,7 +56,7 @@ class Settings:
     def joined(self) -> NodeOptions | None:
         """Return the node's options, or None if no ``cluster`` is configured.
 
-        Raises ``BadArgument``.
+        Raises ``BadArgument`` and ``WeakCookie``.
         """
         given = {option: value for option, value in self.node.items() if option != "name"}
         return joined_options(given) if self.node else None

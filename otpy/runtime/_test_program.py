@@ -1,4 +1,6 @@
-"""The mark of an OS process that runs tests, whose nodes make checks too slow for production.
+"""The mark of an OS process that runs tests, which changes two things for its nodes.
+
+They make checks that are too slow for production, and need no cookie for ``cluster=``.
 
 The mark has the id of its OS process, so a program that a test starts runs as in production.
 """

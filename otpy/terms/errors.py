@@ -39,7 +39,7 @@ Exception
     │   ├── NotDistributed    the node has no mesh
     │   ├── AddressInUse      another program uses the port (also OSError)
     │   ├── NodeNameTaken     another live node of this machine has the name
-    │   └── WeakCookie        the cookie is too weak for the node's addresses (also ValueError)
+    │   └── WeakCookie        the cookie is missing or too short (also ValueError)
     └── RemoteError           code run on another node failed; .reason says how
         └── RemoteTimeout     (also TimeoutError)
 """
@@ -610,7 +610,7 @@ class NodeNameTaken(NodeError):
 
 
 class WeakCookie(NodeError, ValueError):
-    """The cookie, the cluster's shared secret, is too weak for the node's listening addresses."""
+    """The cookie, the cluster's shared secret, is missing, or too short for the node's address."""
 
 
 class RemoteError(OtpyError):

@@ -59,7 +59,8 @@ class Lifespan:
     address or one of its folders, the tree runs on a local node, and restarts once the worker can
     join the cluster. For example, that happens if the web server's account has no home directory
     for the cookie, or if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a
-    node cannot listen. While the cluster has a node that is too old, the tree does not start.
+    node cannot listen. While the cluster has a node that is too old or lacks this worker's cookie,
+    the tree does not start.
 
     **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. Keep that below
     gunicorn's graceful timeout, or gunicorn kills the worker before your children have finished.
@@ -72,7 +73,8 @@ class Lifespan:
     though each call opens a connection. Outside Django, pass these functions ``ledger=``.
 
     Raises ``BadArgument`` for an invalid option. An empty or malformed ``OTPY_CLUSTER`` also fails
-    here, while the web server loads your application, because no retry could repair it.
+    here, while the web server loads your application, because no retry could repair it. So does a
+    database in that variable without a cookie, with ``WeakCookie``.
     """
 
     def __init__(

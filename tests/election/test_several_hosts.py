@@ -25,7 +25,7 @@ from otpy._stores.redis import redis_url
 from otpy.testing import eventually
 from tests.election.fence.shop import Shop, inside, write
 from tests.helpers.ports import free_port
-from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.programs import COOKIE, PYTHON, own_home
 from tests.helpers.servers.postgres import Server
 from tests.helpers.terminal import Terminal
 
@@ -190,9 +190,10 @@ def test_every_store_finds_the_primary_of_postgres(start_supervised, tmp_path):
             assert shop.invoices() == 1
 
         env = own_home(tmp_path, OTPY_ELECTION=url, OTPY_CLUSTER=url, OTPY_HOST="127.0.0.1")
+        env["OTPY_COOKIE"] = COOKIE
         command = [PYTHON, "-m", "otpy", "lead", "job", "--", "sleep", "600"]
         with (
-            start_node("plain@127.0.0.1", cluster=primary.url()) as other,
+            start_node("plain@127.0.0.1", cluster=primary.url(), cookie=COOKIE) as other,
             Terminal(command, env=env) as lead,
         ):
             lead.prints("leads 'job'")

@@ -19,6 +19,7 @@ from tests.helpers.forking import Forked
 
 PYTHON = sys.executable
 TIMEOUT = 120  # seconds; only a program that hangs takes them
+COOKIE = "the cookie of the programs of a test"  # for those that meet in a database
 
 
 def own_home(folder, **variables):

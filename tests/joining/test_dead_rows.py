@@ -5,11 +5,13 @@ from concurrent.futures import ThreadPoolExecutor
 from math import inf
 
 import pytest
+from msgspec.structs import replace
 
 from otpy._joining import meeting
-from otpy._joining.roster import Row
-from otpy._joining.setting import TABLES, kind_of
+from otpy._joining.roster import Row, proof_of
+from otpy._joining.setting import TABLES, TEST_COOKIE, kind_of
 from otpy.distribution._machines.handshake_queue import MAX_SILENT
+from otpy.distribution.cookie import signing_key
 from otpy.distribution.transport import Timings
 from otpy.distribution.zeromq import Wire
 from otpy.inspection.cluster import inspecting
@@ -52,7 +54,8 @@ def add_dead_rows(db, count, script=False, is_silent=True):
         if is_silent:
             server.listen(0)
             db.stack.enter_context(socket.create_connection((LOOPBACK, port)))
-        table.write(Row(f"dead{port}@{LOOPBACK}", LOOPBACK, port, key=f"{port:064}", script=script))
+        row = Row(f"dead{port}@{LOOPBACK}", LOOPBACK, port, key=f"{port:064}", script=script)
+        table.write(replace(row, proof=proof_of(row, "", signing_key(TEST_COOKIE))))
 
 
 def let_rows_age(db):

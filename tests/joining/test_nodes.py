@@ -15,7 +15,6 @@ from otpy.inspection.cluster import inspecting
 from otpy.runtime import _default
 from otpy.testing import eventually
 from otpy.testing.proxy import Proxy
-from tests.across.docs.output import shows
 from tests.helpers import programs
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
@@ -113,17 +112,18 @@ def test_a_start_that_gives_up_on_a_draining_node_says_that_both_may_lead(db, ca
     eventually(lambda: old.router.dialing.draining, WAIT)
     db.service(sync_nodes_timeout=1)
     eventually(lambda: f"has no connection to {old.name}" in caplog.text, WAIT)
-    assert "each may run a job" in caplog.text
+    assert "its own holder of a Global name" in caplog.text
 
 
 @pytest.mark.parametrize("cluster", ["'default'", "lambda: URL"])
 def test_manage_py_finds_the_cluster_of_the_settings(db, tmp_path, cluster):
     pytest.importorskip("django")
-    web = db.service(cluster_name="shop")
+    web = db.service(cluster_name="shop", cookie=COOKIE)
     database = {"NAME": db.name, "USER": "postgres", "HOST": LOOPBACK, "PORT": db.server.port}
     (tmp_path / "site_settings.py").write_text(SETTINGS % (db.url, database, cluster))
     words = ["-m", "django", "otpy", "--settings=site_settings", "ls", "--timeout=60"]
-    done = programs.run([programs.PYTHON, *words], cwd=tmp_path, code=None)
+    env = programs.own_home(tmp_path, OTPY_COOKIE=COOKIE)
+    done = programs.run([programs.PYTHON, *words], cwd=tmp_path, env=env, code=None)
     assert web.name in done.stdout, done.stderr
 
 
@@ -147,21 +147,15 @@ def test_a_script_becomes_a_service_with_its_first_global_name(db):
 
 def test_only_services_are_reported_and_the_report_ends(db, hasty):
     here = db.service()
-    others = [db.script(cookie=COOKIE), db.service(cookie=COOKIE, hidden=True)]
-    stranger = db.service(cookie=COOKIE)
+    apart = {"refused": [here.name], "sync_nodes_timeout": 0}
+    others = [db.script(**apart), db.service(**apart, hidden=True)]
+    stranger = db.service(**apart)
     eventually(lambda: stranger.name in problems(here).get("cluster_apart", ""), WAIT)
     text = problems(here)["cluster_apart"]
     assert f"{here.name} at 127.0.0.1:{here.router.port}" in text
-    shows("apart", text)
     assert not any(one.name in text for one in others)
     stranger.stop()
     eventually(lambda: not problems(here), WAIT)
-
-
-def test_a_node_with_another_cookie_warns_before_its_children_start(db, caplog):
-    db.service()
-    db.service(cookie=COOKIE).stop()
-    eventually(lambda: "another cookie" in caplog.text, WAIT)
 
 
 def test_workers_take_the_first_free_ports(db):

@@ -13,8 +13,14 @@ def row(number, **fields):
     return replace(usual, **fields)
 
 
-def roster(*rows, signing_key=None):
-    return Roster(row(1), rows, partial(proof_of, cluster="shop", signing_key=signing_key), 0.0)
+def roster(*rows):
+    """Return the roster of a node that finds every row's signature valid."""
+    return Roster(row(1), rows, lambda one: one.proof, 0.0)
+
+
+def admitted(*rows, signing_key):
+    proof = partial(proof_of, cluster="shop", signing_key=signing_key)
+    return Roster(row(1), rows, proof, 0.0).keys
 
 
 def test_all_rows_are_admitted_but_only_running_services_are_missed():
@@ -40,12 +46,12 @@ def test_a_row_with_the_nodes_own_name_or_address_is_missed_but_not_dialed():
 
 def test_a_signature_holds_only_for_its_own_row_cookie_and_cluster():
     signed = row(2, proof=proof_of(row(2), "shop", b"key"))
-    assert roster(signed, signing_key=b"key").keys == {signed.key}
-    assert not roster(signed).keys
+    assert admitted(signed, signing_key=b"key") == {signed.key}
+    assert not admitted(signed, signing_key=b"another key")
     changes = {"key": row(3).key, "host": "10.0.0.9", "port": 1, "name": "b@c", "proof": "é"}
     others = [replace(signed, **{field: value}) for field, value in changes.items()]
     others += [row(2), row(2, proof=proof_of(row(2), "blog", b"key"))]
-    assert not roster(*others, signing_key=b"key").keys
+    assert not admitted(*others, signing_key=b"key")
 
 
 def test_the_stale_rows_of_one_host_or_of_scripts_do_not_crowd_out_the_others():

@@ -75,9 +75,9 @@ def take_lease_away(db):
 @each_store
 @pytest.mark.parametrize("child", [Report, pytest.param(Jobs, marks=pytest.mark.long)])
 def test_of_two_nodes_that_cannot_connect_only_the_first_ticks(db, ticks, child):
-    first, top = serve(db, (child, ticks), cookie="a" * 32)
+    first, top = serve(db, (child, ticks))
     _, (token,) = ticks.get(timeout=WAIT)
-    second, _ = serve(db, (child, ticks), cookie="b" * 32, sync_nodes_timeout=0)
+    second, _ = serve(db, (child, ticks), refused=[first.name], sync_nodes_timeout=0)
     until(lambda: "waiting_tick" in problems(second), WAIT)
     assert {name for name, _ in drained(ticks)} == {first.name}
     assert rows(db) == [ROW]

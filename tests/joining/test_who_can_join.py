@@ -1,67 +1,132 @@
-"""Both ways that ``docs/cluster.md`` recommends keep the application's role out of the cluster."""
+"""The database's URL alone admits no node, and nodes with two cookies do not run side by side."""
 
 import re
-from contextlib import ExitStack
+import shlex
 
 import pytest
 
 from otpy import NodeError, node
-from tests.helpers.paths import DOCS
-from tests.joining.databases import Database
+from otpy._joining.listing import TableListing
+from otpy._joining.roster import FRESH_TIME
+from tests.across.docs.output import shows
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON, own_home
+from tests.joining.databases import each_store
 
-COOKIE = "a cookie that the database never sees"
+COOKIE, OTHER = "a cookie that the database never sees", "the cookie of a laptop"
+POSTGRES, MYSQL = "postgresql://shop@127.0.0.1:1/shop", "mysql://shop@127.0.0.1:1/shop"
+FILES = {
+    "service.py": "from otpy import GenServer\nclass Idle(GenServer): ...\nchildren = [Idle]",
+    "script.py": f"import otpy\notpy.start_node('script', cluster=lambda: {MYSQL!r})",
+    "of_asgi.py": "from otpy import asgi\napp = asgi.Lifespan(print, [], node='web')",
+    "of_wsgi.py": "from otpy import wsgi\napp = wsgi.Lifespan(print, [])",
+    "of_function.py": f"""
+from otpy import asgi, wsgi
+app = wsgi.Lifespan(print, [], node=asgi.worker_node("web", cluster=lambda: {POSTGRES!r}))
+""",
+    "site_settings.py": """
+SECRET_KEY, INSTALLED_APPS = "for tests", ["otpy.django"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "PORT": 1}}
+OTPY = {"CHILDREN": "service.children", "NODE": {"cluster": "default"}}
+""",
+}
+GUNICORN = "-m gunicorn --bind=127.0.0.1:0"
+# The command, and its ``OTPY_CLUSTER``.
+STARTS = {
+    "service": ("-m otpy run service:children", POSTGRES),
+    "service of MySQL": ("-m otpy run service:children", MYSQL),
+    "command": ("-m otpy eval web 1", POSTGRES),
+    "script": ("script.py", None),
+    "ASGI": ("-m uvicorn --port=0 of_asgi:app", POSTGRES),
+    "WSGI": (f"{GUNICORN} of_wsgi:app", POSTGRES),
+    "WSGI with a function": (f"{GUNICORN} of_function:app", None),
+    "Django": (f"{GUNICORN} django.core.wsgi:get_wsgi_application()", None),
+    "manage.py otpy": ("-m django otpy run", None),
+}
 
 
-def create_the_role_of_the_page(db):
-    """Run the page's SQL under a name that no other test uses, and return that name."""
-    title = "PostgreSQL" if db.kind == "postgres" else "MySQL and MariaDB"
-    script = re.search(rf"-- {title}\n(.*?)```", (DOCS / "cluster.md").read_text(), re.DOTALL)[1]
-    name = f"own{db.name}"
-    for statement in script.replace("shop_nodes", name).splitlines():
-        db.sql(statement)
-    return name
+@pytest.fixture
+def run_without_cookie(tmp_path):
+    pytest.importorskip("django")
+    for name, text in FILES.items():
+        (tmp_path / name).write_text(text)
+
+    def run(command, url=None):
+        env = own_home(tmp_path, OTPY_CLUSTER=url, OTPY_COOKIE=None, PGHOST="127.0.0.1")
+        if "django" in command:
+            env["DJANGO_SETTINGS_MODULE"] = "site_settings"
+        return programs.run([PYTHON, *command.split()], cwd=tmp_path, env=env, code=None)
+
+    return run
 
 
-def create_the_role_of_the_application(db):
-    """Create a role that has all privileges in the test's database, and return its name."""
-    name = f"app{db.name}"
-    db.sql(f"CREATE USER {name}")
-    if db.kind == "postgres":
-        db.sql(f"ALTER DATABASE {db.name} OWNER TO {name}")
-    else:
-        db.sql(f"GRANT ALL ON {db.name}.* TO {name}")
-    return name
+@pytest.mark.linux
+@pytest.mark.parametrize("start", STARTS)
+def test_no_program_starts_without_a_cookie(run_without_cookie, start):
+    done = run_without_cookie(*STARTS[start])
+    assert done.returncode != 0
+    assert "the same secret in OTPY_COOKIE" in done.stderr
 
 
-def url_of(db, user, database):
-    return db.url_at(db.server.port, user).removesuffix(db.name) + database
+def test_the_command_in_the_error_makes_a_cookie(run_without_cookie):
+    error = run_without_cookie(*STARTS["service"]).stderr
+    _, *words = shlex.split(re.search(r"python -c .*", error)[0])
+    assert len(programs.run([PYTHON, *words]).stdout) > 20
 
 
-def check_that_the_application_stays_out(db):
-    application = create_the_role_of_the_application(db)
-    own = create_the_role_of_the_page(db)
-    url = url_of(db, f"{own}:PASSWORD", own)
-    first, second = db.service(cluster=url), db.service(cluster=url)
-    with pytest.raises(NodeError, match=r"denied .*database"):
-        db.script(cluster=url_of(db, application, own))
-    assert db.script(cluster=url_of(db, application, db.name)).run(node.list_) == []
+def test_djangos_own_commands_need_no_cookie(run_without_cookie):
+    assert run_without_cookie("-m django check").returncode == 0
+
+
+def test_the_nodes_of_a_test_need_no_cookie_and_sign_their_rows(db):
+    first, second = db.service(), db.script()
     assert second.run(node.list_) == [first.name]
+    assert db.names("proof = ''") == set()
 
 
-def test_a_role_of_its_own_keeps_the_application_out(db):
-    check_that_the_application_stays_out(db)
+def test_a_script_takes_the_cookie_from_the_environment(db, monkeypatch):
+    service = db.service(cookie=COOKIE)
+    monkeypatch.setenv("OTPY_COOKIE", COOKIE)
+    assert db.script().run(node.list_) == [service.name]
 
 
-@pytest.mark.long
-def test_a_user_of_its_own_keeps_the_application_out_of_mariadb(own_server):
-    with ExitStack() as stack:
-        server = own_server("mariadb", accounts=True)
-        check_that_the_application_stays_out(Database("mariadb", server, stack))
+@each_store
+@pytest.mark.parametrize("start", ["service", "script"])
+def test_a_node_with_another_cookie_does_not_start_and_writes_no_row(db, hasty, start):
+    production = db.service(cookie=COOKIE)
+    with pytest.raises(NodeError) as raised:
+        getattr(db, start)(cookie=OTHER)
+    shows("stranger", str(raised.value))
+    assert db.names() == {production.name}
+    assert db.service(cookie=COOKIE).run(node.list_) == [production.name]
 
 
-def test_with_a_cookie_a_row_in_the_table_is_not_enough(db):
-    first, second = db.service(cookie=COOKIE), db.service(cookie=COOKIE)
-    stranger = db.script()
-    assert stranger.name in db.names()
-    assert stranger.run(node.list_) == []
-    assert second.run(node.list_) == [first.name]
+def test_scripts_and_hidden_nodes_with_another_cookie_keep_no_node_from_starting(db, hasty):
+    db.script(cookie=OTHER)
+    db.service(cookie=OTHER, hidden=True)
+    assert db.service(cookie=COOKIE).run(node.list_) == []
+
+
+def test_the_row_of_a_killed_node_without_a_cookie_only_delays_the_start(db):
+    db.service().stop()
+    written = f"now() - interval '{FRESH_TIME - 1.5} s'"
+    db.sql(
+        f"INSERT INTO otpy_nodes VALUES ('{0:064}', '', 'old@gone', '127.0.0.1', 1, FALSE, FALSE, "
+        f"'', 1, {written})"
+    )
+    db.service(cookie=COOKIE)
+    assert "old@gone" in db.names(f"seen_at < now() - interval '{FRESH_TIME} s'")
+
+
+def test_of_two_cookies_that_start_at_the_same_moment_one_is_refused(db, monkeypatch):
+    outwait = TableListing._outwait_strangers
+
+    def outwait_and_be_overtaken(listing):
+        outwait(listing)
+        monkeypatch.setattr(TableListing, "_outwait_strangers", outwait)
+        db.service(cookie=COOKIE)
+
+    monkeypatch.setattr(TableListing, "_outwait_strangers", outwait_and_be_overtaken)
+    with pytest.raises(NodeError, match="it has another cookie"):
+        db.service(cookie=OTHER)
+    assert len(db.names()) == 1

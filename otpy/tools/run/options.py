@@ -71,9 +71,8 @@ path is the home directory. In the JSON log, a key of extra= that the record alr
 the prefix extra_.
 
 For a cluster on several hosts, set OTPY_CLUSTER to the URL of a PostgreSQL or MySQL database.
-The nodes then need no --name, --port or --discovery. In production, also set OTPY_COOKIE or
-give the cluster a database role of its own, because whoever can write to its table can
-otherwise join. Where the hosts cannot reach each other, set OTPY_CLUSTER=none.
+The nodes then need no --name, --port or --discovery, but they do need the same OTPY_COOKIE.
+Where the hosts cannot reach each other, set OTPY_CLUSTER=none.
 
 The cookie comes from OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
 Neither it nor the URL has an option, because ps would show them to other users.

@@ -28,6 +28,7 @@ from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
 from otpy.distribution._listing import NoDatabase
+from otpy.distribution._releases import IncompatibleNodeError
 from otpy.distribution.directory import NoDirectory
 from otpy.distribution.inbox import pause_full_collections
 from otpy.runtime._default import offer_default_node
@@ -315,7 +316,7 @@ class Program(Host):
         if isinstance(error, NoDirectory):
             advice = "set TMPDIR to a writable folder, or give another --discovery"
             return self._say(NOT_STARTED, f"local nodes cannot meet: {error.why}; {advice}")
-        if isinstance(error, NoDatabase):  # do not shorten the text, which may end with SQL
+        if isinstance(error, (NoDatabase, IncompatibleNodeError)):  # the remedy is at the end
             why = " ".join(str(error).split())
             return self._say(NOT_STARTED, f"{self.options.target} did not start: {why}")
         known = isinstance(error, OtpyError) or (self.node is None and isinstance(error, OSError))

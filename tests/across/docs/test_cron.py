@@ -11,6 +11,7 @@ import pytest
 from otpy import cron
 from tests.across.docs.terminal import OtpyRun, run_python
 from tests.helpers.paths import DOCS
+from tests.helpers.programs import COOKIE
 from tests.helpers.waiting import until
 
 PAGE = (DOCS / "cron.md").read_text()
@@ -27,7 +28,7 @@ def env(own_cluster, postgres_url):
 @pytest.fixture
 def start(tmp_path, env, postgres_url):
     """``start(name)`` runs ``nightly.py``."""
-    env |= {"OTPY_CLUSTER": postgres_url, "OTPY_HOST": "127.0.0.1"}
+    env |= {"OTPY_CLUSTER": postgres_url, "OTPY_HOST": "127.0.0.1", "OTPY_COOKIE": COOKIE}
     with ExitStack() as started:
 
         def start_host(name):

@@ -17,7 +17,7 @@ from tests.across.docs.terminal import PRELOAD, run_python
 from tests.helpers.name_server import NameServer, reply
 from tests.helpers.paths import DOCS
 from tests.helpers.ports import free_port
-from tests.helpers.programs import PYTHON
+from tests.helpers.programs import COOKIE, PYTHON
 from tests.helpers.terminal import Terminal
 from tests.tools.running import Running
 
@@ -64,6 +64,7 @@ def test_run_18_each_command_line_runs_and_stops_within_its_time(platform, tmp_p
     env = {}
     if "--discovery" not in words:
         env = {"OTPY_CLUSTER": request.getfixturevalue("postgres_url"), "OTPY_HOST": HOST}
+        env["OTPY_COOKIE"] = COOKIE
     with NameServer(lambda query: reply(query, [HOST], str(query.question[0].name))) as server:
         (tmp_path / "worker.py").write_text(WORKER.format(port=server.port))
         with closing(Running(tmp_path, *here, **env)) as run:

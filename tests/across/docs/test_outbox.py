@@ -16,7 +16,7 @@ from sqlalchemy.orm import Session
 from otpy.testing import eventually
 from tests.across.docs.terminal import OtpyRun
 from tests.helpers.paths import DOCS
-from tests.helpers.programs import TIMEOUT
+from tests.helpers.programs import COOKIE, TIMEOUT
 
 FILES = dict(re.findall(r"(?s)```python\n# (\w+\.py)\n(.*?)```", (DOCS / "outbox.md").read_text()))
 WAIT = 2 * TIMEOUT
@@ -101,7 +101,8 @@ def service(tmp_path, own_cluster, postgres_url, monkeypatch):
     url = postgres_url.replace("postgresql", "postgresql+psycopg")
     monkeypatch.setenv("DATABASE_URL", url)
     with ExitStack() as stack:
-        yield Service(tmp_path, own_cluster | {"DATABASE_URL": url, "OTPY_CLUSTER": url}, stack)
+        variables = {"DATABASE_URL": url, "OTPY_CLUSTER": url, "OTPY_COOKIE": COOKIE}
+        yield Service(tmp_path, own_cluster | variables, stack)
 
 
 def numbers(count):

@@ -9,7 +9,7 @@ from otpy.testing import eventually
 from tests.across.docs import shop
 from tests.across.docs.shop import TIMEOUT
 from tests.across.docs.terminal import OtpyRun, address_of, run_pytest, run_python, uvicorn
-from tests.helpers.programs import own_home
+from tests.helpers.programs import COOKIE, own_home
 from tests.helpers.waiting import until
 
 COMMANDS = (
@@ -84,7 +84,7 @@ def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, postgre
     with psycopg.connect(postgres_url) as database:
         database.execute(shop.files_after("rows")["schema.sql"])
     variables = dict.fromkeys(("DATABASE_URL", "OTPY_CLUSTER"), postgres_url)
-    variables["OTPY_HOST"] = "127.0.0.1"
+    variables |= {"OTPY_HOST": "127.0.0.1", "OTPY_COOKIE": COOKIE}
     with ExitStack() as cleanup:
         hosts = {number: Host(tmp_path / number, variables, cleanup) for number in "12"}
         (console,) = shop.blocks("process-per-key", "console")

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from tests.across.docs.output import shows
 from tests.across.docs.terminal import OtpyRun, run_python
 from tests.helpers.paths import DOCS
-from tests.helpers.programs import own_home
+from tests.helpers.programs import COOKIE, own_home
 from tests.helpers.waiting import until
 
 PAGES = ("tutorial/7-durable.md", "tutorial/8-deploy.md", "starting-a-node.md")
@@ -28,6 +28,7 @@ class Host:
         self.env = own_home(
             folder, DATABASE_URL=url, OTPY_CLUSTER=url, OTPY_HOST=LOOPBACK, OTPY_SHUTDOWN=60
         )
+        self.env["OTPY_COOKIE"] = COOKIE
 
     def start(self):
         self.terminal = OtpyRun(self.folder, TARGET, None, self.env)

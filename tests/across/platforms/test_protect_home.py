@@ -11,7 +11,7 @@ import pytest
 from tests.across.platforms.hardened import OTPY, RUN, WAYS, service_in
 from tests.helpers import needs
 from tests.helpers.mounts import Namespace
-from tests.helpers.programs import PYTHON
+from tests.helpers.programs import COOKIE, PYTHON
 from tests.helpers.releases import LATEST, home_of
 from tests.helpers.servers.postgres import Server
 from tests.helpers.terminal import Terminal
@@ -146,6 +146,7 @@ def test_postgres_is_reached_with_tls_from_a_denied_home(machine):
         server.sql("SELECT pg_reload_conf()")
         until(lambda: server.sql("SHOW ssl") == [("on",)])
         variables = {"HOME": HOME, "OTPY_CLUSTER": server.url(sslmode="require")}
+        variables["OTPY_COOKIE"] = COOKIE
         variables["OTPY_HOST"] = "127.0.0.1"
         program = machine.start(RUN, **variables)
         program.satisfies(lambda text: "the job runs" in text or "Permission denied" in text)

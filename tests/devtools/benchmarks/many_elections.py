@@ -18,7 +18,7 @@ from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.helpers import releases
 from tests.helpers.paths import ROOT
-from tests.helpers.programs import PYTHON, TIMEOUT, own_home
+from tests.helpers.programs import COOKIE, PYTHON, TIMEOUT, own_home
 from tests.helpers.terminal import Terminal
 
 ELECTIONS = 1_000
@@ -74,6 +74,7 @@ def _connections(plan: Plan, server: Any, elections: int, hordes: int, joins: bo
     count = "SELECT count(*) FROM pg_stat_activity WHERE datname = %s AND backend_type = %s"
     with tempfile.TemporaryDirectory() as home:
         env = own_home(home, PYTHONPATH=ROOT, OTPY_CLUSTER=url if joins else None)
+        env["OTPY_COOKIE"] = COOKIE
         with Terminal(command, env=env, cwd=home) as node:
             end = time.monotonic() + TIMEOUT
             while time.monotonic() < end and node.process.poll() is None:

@@ -59,6 +59,7 @@ class Program:
         self.is_forked = self.words[0] == programs.PYTHON
         unset = {name: None for name in os.environ if not name.startswith(KEPT)}
         own = {"PYTHONPATH": ROOT, "PYTHONUNBUFFERED": 1, "REPORTS": self.folder}
+        own["OTPY_COOKIE"] = programs.COOKIE
         options = {
             "env": programs.own_home(host.home, **unset | own | variables),
             "cwd": host.home,

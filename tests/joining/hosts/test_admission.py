@@ -1,4 +1,4 @@
-"""Who gets into a cluster: those who can write to its table, and have its cookie if it has one."""
+"""Who gets into a cluster: those who can write to its table, and have its cookie."""
 
 import re
 
@@ -11,7 +11,7 @@ from tests.joining.hosts.database import PASSWORD
 
 pytestmark = pytest.mark.linux
 
-COOKIE = "the second lock of this cluster"
+COOKIE = "the cookie of production"
 REFUSAL = "its key is not in the table otpy_nodes"
 
 
@@ -60,15 +60,18 @@ def test_a_role_that_only_reads_stays_out(network, database):
     assert "is up" not in service.log
 
 
-def test_a_cookie_is_a_second_lock(network, database):
+def test_a_laptop_with_the_url_and_a_cookie_of_its_own_neither_joins_nor_runs(network, database):
     first = network.host().service(database.url, OTPY_COOKIE=COOKIE)
     second = network.host().service(database.url, OTPY_COOKIE=f"{COOKIE}\n")
-    without = network.host().service(database.url)
-    assert without.name in first.await_problem("cluster_apart")
-    for service in (first, without):
-        assert "the same OTPY_COOKIE" in service.await_problem("cluster_apart")
     formed(first, second)
-    assert "is up" not in without.log
+    laptop = network.host()
+    service = laptop.service(database.url)
+    assert service.wait() == 3
+    assert "the same OTPY_COOKIE" in service.log
+    command = laptop.otpy(database.url, "eval", first.name, "6 * 7000")
+    assert command.wait() != 0
+    assert "it has another cookie" in command.log
+    assert job_starts(first, second) == 1
     assert COOKIE not in "".join(database.sql("SELECT otpy_nodes::text FROM otpy_nodes"))
 
 

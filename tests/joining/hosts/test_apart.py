@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.across.docs.output import shows
 from tests.helpers.waiting import until
 from tests.joining.hosts.checks import NEVER_GIVE_UP, formed, job_starts
 from tests.joining.hosts.network import WEB_PORT
@@ -50,6 +51,7 @@ def test_a_service_out_of_reach_fails_the_probe_but_a_script_does_not(network, d
     apart = walled.service(database.url)
     text = service.await_problem("cluster_apart")
     assert apart.name in text
+    shows("apart", text)
     assert "OTPY_CLUSTER=none" in text
     assert 'cluster="none"' in text
     assert script in database.names()

@@ -1,4 +1,4 @@
-"""Each kind of program joins with the one setting: without a name, a port or a cookie."""
+"""Each kind of program joins with the URL and the cookie: without a name or a port."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
