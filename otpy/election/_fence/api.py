@@ -5,7 +5,6 @@ from typing import Any
 
 from otpy.election._fence import hooks
 from otpy.election._fence.guard import unsupported
-from otpy.election._fence.leases import has_terms
 from otpy.runtime._ending import origins
 from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import BadArgument, WouldBlockLoop
@@ -113,7 +112,7 @@ def fence(database: object) -> None:
     ):
         from otpy.election._fence.for_connections import ConnectionGuard
 
-        if sys._getframe(1).f_code.co_name == "<module>" and not origins.with_terms(has_terms):
+        if sys._getframe(1).f_code.co_name == "<module>" and not origins.with_terms(bool):
             raise BadArgument(
                 "election.fence(connection) covers only the present transaction, so it protects "
                 "no leader from the top level of a module. Call it first in each transaction"

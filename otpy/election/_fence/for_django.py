@@ -16,7 +16,7 @@ from django import db
 from django.conf import settings
 
 from otpy.election._fence.guard import Guard, Transaction, unsupported
-from otpy.election._fence.leases import has_terms, marks_of
+from otpy.election._fence.leases import marks_of
 from otpy.election._fence.places import PLACES, Place
 from otpy.runtime._ending import origins
 from otpy.terms.errors import BadArgument
@@ -81,7 +81,7 @@ def _guard(database: Any) -> DjangoGuard | None:
     if database.connection is None or not (insists or database.vendor == "postgresql"):
         return None
     marks = origins.with_terms(marks_of)
-    if not (marks or (insists and origins.with_terms(has_terms))):
+    if not (marks or (insists and origins.with_terms(bool))):
         database.__dict__.pop(
             KEY, None
         )  # the fence no longer knows what happens to the transaction

@@ -9,14 +9,14 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any, TypeVar
-from weakref import WeakSet
+from weakref import ref
 
 from sqlalchemy import Connection, Engine
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.util import await_only
 
 from otpy.election._fence.guard import SLOT_CONNECTION, Guard, Transaction, unsupported
-from otpy.election._fence.leases import has_terms, marks_of
+from otpy.election._fence.leases import marks_of
 from otpy.election._fence.places import PLACES, Place
 from otpy.election._fence.statements import is_write
 from otpy.runtime._ending import origins
@@ -50,7 +50,8 @@ class DialectFence:
         self.dialect = dialect
         self.insists = False
         self.checked = set[Place]()  # the places for which the engine's rights have been checked
-        self.watched = WeakSet[Transaction]()  # the open transactions that a guard has seen
+        # The open transactions that a guard has seen. Each statement tests this set.
+        self.watched = set[ref[Transaction]]()
 
     def wrappers(self) -> dict[str, Callable[..., None]]:
         """Return the wrapper for each method of the dialect."""
@@ -70,13 +71,14 @@ class DialectFence:
         if (info := _info_of(pooled)) is None:
             return None
         marks = origins.with_terms(marks_of)
-        if not (marks or (self.insists and origins.with_terms(has_terms))):
+        if not (marks or (self.insists and origins.with_terms(bool))):
             info.pop(KEY, None)  # the fence no longer knows what happens to the transaction
             return None
         if self.dialect.name != "sqlite" and self.dialect.driver not in DRIVERS:
             self._refuse_driver(pooled, {mark.place.database for mark in marks})
             return None
-        self.watched.add(transaction := info.setdefault(KEY, Transaction()))
+        transaction = info.setdefault(KEY, Transaction())
+        self.watched.add(ref(transaction, self.watched.discard))
         return EngineGuard(self, pooled, transaction).wanting(marks)
 
     def _refuse_driver(self, pooled: Any, databases: set[str]) -> None:
@@ -101,7 +103,7 @@ class DialectFence:
     ) -> None:
         must_check = len(self.checked) < len(PLACES)
         # Most statements of web requests end here, before the look at their connection.
-        if not (must_check or self.watched or origins.with_terms(has_terms)):
+        if not (must_check or self.watched or origins.with_terms(bool)):
             execute(cursor, sql, *rest, **named)
             return
         pooled = (named.get("context") or rest[-1]).root_connection.connection

@@ -157,19 +157,26 @@ def insist_on_address(address: str) -> None:
 
 
 def _hook_sqlalchemy() -> None:
-    from sqlalchemy import event
-    from sqlalchemy.engine import Dialect
+    from sqlalchemy.engine.default import DefaultExecutionContext
 
     with _LOCK:
-        if _is_first("sqlalchemy"):
-            for name in ("do_execute", "do_executemany", "do_execute_no_params"):
-                event.listen(Dialect, name, _find_engine)
+        if not _is_first("sqlalchemy"):
+            return
+        create_cursor = DefaultExecutionContext.create_cursor
+
+        # Each statement of a web request passes here, and an event would cost it more.
+        @wraps(create_cursor)
+        def wrapped(context: Any) -> Any:
+            if not hasattr(context.dialect, FENCE):
+                _find_engine(context)
+            return create_cursor(context)
+
+        setattr(DefaultExecutionContext, "create_cursor", wrapped)  # noqa: B010 - for type checkers
 
 
-def _find_engine(*args: Any) -> None:
+def _find_engine(context: Any) -> None:
     """Fence an engine just before its first statement."""
-    context = args[-1]
-    if hasattr(context.dialect, FENCE) or not (_INSISTED or context.dialect.name == "postgresql"):
+    if not (_INSISTED or context.dialect.name == "postgresql"):
         return
     from otpy.election._fence.for_sqlalchemy import address_of
 

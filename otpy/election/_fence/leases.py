@@ -48,11 +48,6 @@ class Claim(Term, ABC):
         """Return the error for code that goes on after the claim's end."""
 
 
-def has_terms(terms: list[Term]) -> bool:
-    """Return whether the calling code works for any term."""
-    return bool(terms)
-
-
 def marks_of(terms: list[Term]) -> Marks:
     """Return the marks that the calling code needs on connections to their databases."""
     if not terms:  # each statement of a web request comes here
