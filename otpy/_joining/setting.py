@@ -106,15 +106,10 @@ def check_setting(options: MeshOptions) -> None:
 
 def check_has_cookie(options: MeshOptions) -> None:
     """Raise ``WeakCookie`` if the setting needs a cookie, and there is none. Does not connect."""
-    if _cookie(options) is None:
+    if options.cookie is None and not is_test_program():
         with suppress(StoreError):  # the URL's function may work by the time the node starts
             if _present_kind(database_of(options.cluster)) in TABLES:
                 raise WeakCookie(NO_COOKIE)
-
-
-def _cookie(options: MeshOptions) -> str | None:
-    """Return the cookie that signs the rows. It is never the user's file, which one host has."""
-    return options.cookie or cookie_of(os.environ) or (TEST_COOKIE if is_test_program() else None)
 
 
 @contextmanager
@@ -124,6 +119,7 @@ def applied(
     """Yield the node's name and options. This implements ``distribution.start.joining``."""
     check_setting(options)
     _check_rest(name, options)
+    options = replace(options, cookie=options.cookie or cookie_of(os.environ))
     until = clocks.monotonic() + seconds
     database, cluster = database_of(options.cluster), address.unquoted(options.cluster_name)
     kind = patiently(partial(_present_kind, database), until)
@@ -131,9 +127,9 @@ def applied(
         full_name = _completed(name, _given_host(options) or LOOPBACK)
         yield full_name, replace(_on_this_machine(options, cluster), is_apart=kind == "none")
         return
-    cookie = _cookie(options)
-    if cookie is None:
-        raise WeakCookie(NO_COOKIE)
+    if options.cookie is None and not is_test_program():
+        raise WeakCookie(NO_COOKIE)  # the user's cookie file would differ from host to host
+    cookie = options.cookie or TEST_COOKIE
     try:
         table = TABLES[kind](database, cluster, not options.inspects)
     except StoreRefused as error:  # the database driver is not installed

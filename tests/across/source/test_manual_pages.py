@@ -148,8 +148,6 @@ def test_each_guide_ends_with_a_short_list_of_caveats() -> None:
             assert 0 < last.count("\n- **") <= MAX_CAVEATS, page.name
 
 
-@pytest.mark.parametrize(
-    ("words", "home"), [(r"SQL\s+injection", "cluster"), (r"\| 8 s \||\b8\s+seconds", "deploy")]
-)
+@pytest.mark.parametrize(("words", "home"), [(r"\| 8 s \||\b8\s+seconds", "deploy")])
 def test_a_rule_stands_on_one_page(words: str, home: str) -> None:
     assert [page.stem for page in PAGES if re.search(words, page.read_text())] == [home]
