@@ -38,13 +38,14 @@ _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server|net
 _QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*)(?P=quote)"""
 _LITERAL = rf"""(?<![\w'"\\-])(?P<name>['"]?[\w-]++(?:['"]: ?|=))?(?P<bytes>b?){_QUOTED}"""
 _SCHEME = r"(?:://|(?<=postgres)[:/]{1,4}|(?<=postgresql)[:/]{1,4}|(?<=http):/|(?<=https):/)"
+_NEEDS_NO_USER = r"(?:https?|rediss?|valkeys?|sentinels?)://"  # a secret may stand in its place
 _USER = r"[^\s:/\[]{0,256}+"
 # A look-ahead is tried at each character of a secret, so it reads only a few.
 _END = r"""[)'",]{0,8}+(?:\s|$)"""
 _NEXT_KEY = r"[a-z_]{1,64}+\s{0,8}+=[^=\s]"
 _IN_PROSE = (
     rf"(?i)(?P<kept>{_SCHEME}{_USER}:)(?!//)(?:(?!://)\S){{1,{LONGEST_SECRET}}}(?=@)",
-    rf"(?i)(?P<kept>https?://)[^\s:/@]{{1,{LONGEST_SECRET}}}+(?=@)",  # a token in place of a user
+    rf"(?i)(?P<kept>{_NEEDS_NO_USER})[^\s:/@]{{1,{LONGEST_SECRET}}}+(?=@)",
     rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
     rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?={_END})""",
     r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))+",
@@ -60,6 +61,7 @@ _BEGINS_AS_URL = rf"(?i)(?:\W|\\\w+?)*?[\w+.-]{{1,40}}?{_SCHEME}{_USER}:(?!\d+(?
 _IN_ADDRESS = (
     rf"(?is)(?P<kept>^[^:@]*?{_SCHEME}[^:/\[]*:|^[^:@]*:(?!//)).+(?=@)",
     rf"(?is)(?P<kept>^(?!\W*postgres)[^:@]*?{_SCHEME}|^)[^:/]+(?=@)",
+    rf"(?is)(?P<kept>^\W*{_NEEDS_NO_USER})(?:[^:/]*+/.*|[^:]+)(?=@)",
     rf"(?is)(?P<kept>{_SCHEME}[^:/@\[]*:)(?!\d*(?:[/,?]|\s*$))[^@]+$",  # the host is missing
     rf"(?is)(?P<kept>(?:{_SECRET}|[?&]pass)\s*=\s*).+?(?=(?:&|\s{{1,8}}+){_NEXT_KEY}|$)",
 )
