@@ -15,11 +15,20 @@ Secret: TypeAlias = str | os.PathLike[str] | Callable[[], str]  # itself, its fi
 
 MAX_AGE = 50.0  # seconds after which a secret is taken from its file or function again
 EXPECTED = "expected a str of one line, not empty, the Path of a file, or a function"
+GO_FLAGS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 
 
 def variable(name: str) -> str | None:
     """Return the trimmed value of an environment variable, or None if it has none."""
     return trimmed(os.environ.get(name, "")) or None
+
+
+def flag_variable(name: str) -> bool | None:
+    """Return a variable that is true or false, as Go spells these. Raises ``BadArgument``."""
+    value = variable(name)
+    if value is not None and value.lower() not in GO_FLAGS:
+        raise BadArgument(f"{name}={shown(value)}: expected true or false")
+    return None if value is None else GO_FLAGS[value.lower()]
 
 
 def checked_secret(store: str, option: str, given: object) -> Secret | None:
@@ -96,7 +105,10 @@ def _is_one_line(text: str) -> bool:
 
 
 class TlsFiles:
-    """The TLS settings for some files, as these are now. The user knows them by ``names``."""
+    """The TLS settings for some files, as these are now. The user knows them by ``names``.
+
+    ``folder`` has further authorities, under the names that ``openssl rehash`` gives them.
+    """
 
     def __init__(
         self,
@@ -104,8 +116,10 @@ class TlsFiles:
         cert: File | None,
         key: File | None,
         names: tuple[str, str, str] = ("ca", "cert", "key"),
+        folder: str | None = None,
     ) -> None:
-        self._files, self._names = (ca, cert, key), names
+        self._files, self._names, self._folder = (ca, cert, key), names, folder
+        self.is_given = bool(ca or cert or key or folder)
         self._versions: list[tuple[int, ...]] | None = None
         self._context: ssl.SSLContext | None = None
 
@@ -131,8 +145,8 @@ class TlsFiles:
         if key is not None and cert is None:
             raise BadArgument(f"{names[2]}= without {names[1]}=: expected its certificate")
         try:
-            context = ssl.create_default_context(cafile=ca)
-            if ca is not None:
+            context = ssl.create_default_context(cafile=ca, capath=self._folder)
+            if ca or self._folder:
                 # Python 3.13 refuses an authority without optional extensions, though etcdctl
                 # and kubectl accept it. Chain and host are verified anyway.
                 context.verify_flags &= ~ssl.VERIFY_X509_STRICT

@@ -140,9 +140,11 @@ class Dialer(Generic[A, C]):
                 break
         raise kind("; ".join(failures))
 
-    def socket_to(self, address: str, until: float, tls: SSLContext | None = None) -> socket.socket:
-        """Return a connected socket, for ``dial``."""
-        name, port = self.hosts[self.index]
+    def socket_to(
+        self, address: str, until: float, tls: SSLContext | None = None, name: str | None = None
+    ) -> socket.socket:
+        """Return a connected socket, for ``dial``. TLS checks the ``name``, or else the host's."""
+        host, port = self.hosts[self.index]
         is_local = is_socket_path(address)
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         plain = unix_socket() if is_local else socket.socket(family)
@@ -154,7 +156,7 @@ class Dialer(Generic[A, C]):
                 _tune(plain)
             plain.connect(address if is_local else socket.getaddrinfo(address, port, family)[0][4])
             plain.settimeout(seconds_until(until))
-            return plain if tls is None else tls.wrap_socket(plain, server_hostname=name)
+            return plain if tls is None else tls.wrap_socket(plain, server_hostname=name or host)
         except BaseException:
             plain.close()
             raise

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 from urllib.parse import urlsplit
 
 from otpy._stores.address import Changing, checked_address, is_function
@@ -61,16 +61,22 @@ class Endpoint:
         return f"http{'s' if self.tls else ''}://{host}:{self.port}{self.path}"
 
 
+# Whether an address without a scheme means TLS. With "always", even ``http://`` does.
+UsesTls: TypeAlias = bool | Literal["always"]
 Headers: TypeAlias = Mapping[str, str] | None
 Urls: TypeAlias = str | Sequence[str] | Callable[[], str | Sequence[str]]
 Endpoints: TypeAlias = tuple[Endpoint, ...] | Changing[tuple[Endpoint, ...]]
 
 
-def _parsed(url: object, port: int | None, tls: bool) -> Endpoint | None:
+def _scheme(tls: UsesTls) -> str:
+    return "https" if tls else "http"
+
+
+def _parsed(url: object, port: int | None, tls: UsesTls) -> Endpoint | None:
     """Return the endpoint for a URL, ``host`` or ``host:port``, or None for anything else."""
     text = trimmed(url) if isinstance(url, str) else ""
     try:
-        parts = urlsplit(text if "://" in text else f"http{'s' * tls}://{text}")
+        parts = urlsplit(text if "://" in text else f"{_scheme(tls)}://{text}")
         given = parts.port
     except ValueError:
         return None
@@ -78,9 +84,10 @@ def _parsed(url: object, port: int | None, tls: bool) -> Endpoint | None:
         return None
     if parts.scheme == "unix" and parts.path and not parts.netloc:
         return Endpoint(False, parts.path, 0)
-    if parts.scheme not in ("http", "https") or not parts.hostname:
+    # After a password with a "/", the "@" is in the path.
+    if parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.path:
         return None
-    is_tls = parts.scheme == "https"
+    is_tls = parts.scheme == "https" or tls == "always"
     port = given or port or (443 if is_tls else 80)
     return Endpoint(is_tls, parts.hostname, port, parts.path.rstrip("/"))
 
@@ -96,13 +103,15 @@ def frozen_urls(what: str, urls: object, option: str = "endpoints") -> Any:
 
 
 def endpoints_of(
-    what: str, urls: Urls, port: int | None, tls: bool, option: str = "endpoints"
+    what: str, urls: Urls, port: int | None, tls: UsesTls, option: str = "endpoints"
 ) -> Endpoints:
     """Return the endpoints for URLs in a list or separated by commas. Raises ``BadArgument``."""
     return checked_address(urls, partial(_listed, what, option, port, tls))
 
 
-def _listed(what: str, option: str, port: int | None, tls: bool, urls: Any) -> tuple[Endpoint, ...]:
+def _listed(
+    what: str, option: str, port: int | None, tls: UsesTls, urls: Any
+) -> tuple[Endpoint, ...]:
     urls = frozen_urls(what, urls, option)
     is_text = isinstance(urls, str)
     if not (urls or is_text):
@@ -112,18 +121,27 @@ def _listed(what: str, option: str, port: int | None, tls: bool, urls: Any) -> t
     if found and None not in found:
         return tuple(filter(None, found))
     bad = urls if is_text else urls[found.index(None)]  # whole, since a password may have a comma
-    expected = f"a URL such as http{'s' * tls}://10.0.0.1:{port or (443 if tls else 80)}"
+    expected = f"a URL such as {_scheme(tls)}://10.0.0.1:{port or (443 if tls else 80)}"
     if isinstance(bad, str) and ("@" in bad or "?" in bad):
         expected += "; a user, a password or a token is an option of its own"
     raise BadArgument(f"{what}: {option}={shown_address(bad)}: expected {expected}")
 
 
 class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
-    """A connection to one of several endpoints, kept open between requests."""
+    """A connection to one of several endpoints, kept open between requests.
 
-    def __init__(self, endpoints: Endpoints, tls: ssl.SSLContext | TlsFiles | None = None) -> None:
+    A server's certificate must have the ``server_name``, or else the host of its endpoint.
+    """
+
+    def __init__(
+        self,
+        endpoints: Endpoints,
+        tls: ssl.SSLContext | TlsFiles | None = None,
+        server_name: str | None = None,
+    ) -> None:
         super().__init__("HTTP", endpoints, self._open)
         self.tls = tls or TlsFiles(None, None, None)
+        self._server_name = server_name
         self._context: ssl.SSLContext | None = None  # the TLS context of the latest connection
 
     @property
@@ -131,9 +149,14 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
         """The endpoint of the latest request."""
         return self.url[self.index]
 
+    @property
+    def may_use_tls(self) -> bool:
+        """True if an endpoint has TLS, or if a function gives the endpoints."""
+        return self._changing is not None or any(at.tls for at in self.url)
+
     def check_files(self) -> None:
         """Raise ``BadArgument`` if an endpoint may need a file of TLS that cannot be used."""
-        if isinstance(self.tls, TlsFiles) and (self._changing or any(at.tls for at in self.url)):
+        if isinstance(self.tls, TlsFiles) and self.may_use_tls:
             self.tls.context()
 
     def _hosts_of(self, url: tuple[Endpoint, ...]) -> list[Host]:
@@ -216,7 +239,7 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
         at, is_unix, self._context = self.endpoint, is_socket_path(address), self._tls()
         connection = HTTPConnection("localhost" if is_unix else at.host, at.port or 80)
         connection.default_port = 443 if at.tls else 80  # the header "Host" leaves it out
-        connection.sock = self.socket_to(address, until, self._context)
+        connection.sock = self.socket_to(address, until, self._context, self._server_name)
         return connection
 
     def _send(

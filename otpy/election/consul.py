@@ -36,9 +36,11 @@ from otpy._stores.credentials import (
     TlsFiles,
     checked_file,
     checked_secret,
+    flag_variable,
     variable,
 )
-from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
+from otpy._stores.host_options import split_port
+from otpy._stores.http import Answer, Http, Urls, UsesTls, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     Acquired,
@@ -84,10 +86,14 @@ class Consul(StoreElection):
     ``endpoints`` are the URLs of agents of one datacenter, in a list or separated by commas;
     ``unix:///PATH`` is a socket. The other options are a ``token`` for servers with access rules
     (a str, the ``Path`` of a file, or a function that returns it), the files ``ca``, ``cert`` and
-    ``key`` for TLS, and the ``namespace`` (Consul Enterprise). What is not given comes from
-    Consul's variables: ``CONSUL_HTTP_ADDR``, ``CONSUL_HTTP_SSL``, ``CONSUL_HTTP_TOKEN``,
-    ``CONSUL_HTTP_TOKEN_FILE``, ``CONSUL_CACERT``, ``CONSUL_CLIENT_CERT``, ``CONSUL_CLIENT_KEY``,
-    ``CONSUL_NAMESPACE``.
+    ``key`` for TLS, and the ``namespace`` (Consul Enterprise).
+
+    What is not given comes from Consul's variables, as for the command ``consul``:
+    ``CONSUL_HTTP_ADDR``, ``CONSUL_HTTP_TOKEN_FILE`` or else ``CONSUL_HTTP_TOKEN``,
+    ``CONSUL_HTTP_AUTH``, ``CONSUL_CACERT``, ``CONSUL_CLIENT_CERT``, ``CONSUL_CLIENT_KEY``,
+    ``CONSUL_TLS_SERVER_NAME``, ``CONSUL_NAMESPACE`` and ``CONSUL_PARTITION``. With
+    ``CONSUL_HTTP_SSL=true``, even an address with ``http://`` means TLS. otpy always verifies the
+    agent's certificate, and needs its authority in a file, so it refuses ``CONSUL_CAPATH`` alone.
 
     Consul replaces a silent leader after up to three times the ``ttl``. Consul refuses a ``ttl`` of
     less than 10 seconds, unless you lower ``session_ttl_min`` in the configuration of its servers.
@@ -128,7 +134,7 @@ class Consul(StoreElection):
             name: variable(other) if getattr(self, name) is None else getattr(self, name)
             for name, other in VARIABLES.items()
         }
-        if given["token"] is None and (file := variable("CONSUL_HTTP_TOKEN_FILE")):
+        if self.token is None and (file := variable("CONSUL_HTTP_TOKEN_FILE")):
             given["token"] = Path(file)
         checked = {
             "endpoints": frozen_urls("Consul", given["endpoints"]),
@@ -137,18 +143,42 @@ class Consul(StoreElection):
             **{name: checked_file("Consul", name, given[name]) for name in ("ca", "cert", "key")},
         }
         vars(self).update(checked)
-        Http(*self.connection()).check_files()
+        self.connection().check_files()
+        self._check_scheme()
 
     @property
     def seconds(self) -> float:
         """The ttl, but no more than the lock delay can cover."""
         return min(super().seconds, LONGEST_LOCK_DELAY)
 
-    def connection(self) -> tuple[Endpoints, TlsFiles]:
-        """Return the agents and the TLS settings. Raises ``BadArgument``."""
+    def connection(self) -> Http:
+        """Return a connection to the agents that is not open yet. Raises ``BadArgument``."""
         urls = f"127.0.0.1:{PORT}" if self.endpoints is None else self.endpoints
-        tls = (variable("CONSUL_HTTP_SSL") or "").lower() in ("1", "t", "true")
-        return endpoints_of("Consul", urls, PORT, tls), TlsFiles(self.ca, self.cert, self.key)
+        tls: UsesTls = "always" if flag_variable("CONSUL_HTTP_SSL") else False
+        name, _ = split_port(variable("CONSUL_TLS_SERVER_NAME") or "")
+        files = TlsFiles(self.ca, self.cert, self.key)
+        http = Http(endpoints_of("Consul", urls, PORT, tls), files, name)
+        if http.may_use_tls and self.ca is None and variable("CONSUL_CAPATH"):
+            raise BadArgument(
+                "Consul: otpy cannot honour CONSUL_CAPATH; put those certificates into one file, "
+                "and name it in CONSUL_CACERT or with ca="
+            )
+        return http
+
+    def _check_scheme(self) -> None:
+        """Raise ``BadArgument`` if files were passed for an address that defaults to plain HTTP.
+
+        Files from the variables do not count, because hosts often have them beside a plain address.
+        """
+        if self.endpoints is None or callable(self.endpoints) or "://" in str(self.endpoints):
+            return
+        for name in ("ca", "cert"):
+            usual = checked_file("Consul", name, variable(VARIABLES[name]))
+            if getattr(self, name) != usual and not self.connection().may_use_tls:
+                raise BadArgument(
+                    f"Consul({name}=...): an address without a scheme means plain HTTP; begin it "
+                    "with https://"
+                )
 
     def store(self, candidate: str, now: Now) -> "ConsulStore":
         return ConsulStore(self, candidate, now)
@@ -185,11 +215,12 @@ class Api:
     """The requests about one key."""
 
     def __init__(self, election: Consul, now: Now) -> None:
-        self.http = Http(*election.connection())
+        self.http = election.connection()
         self.name, self.ttl, self.now = election.name, election.seconds, now
         self.lock_delay = election.seconds
         self._token = Credential("token", election.token, now)
-        self._namespace = {"ns": election.namespace} if election.namespace else {}
+        self._namespace, self._partition = election.namespace, variable("CONSUL_PARTITION")
+        self._login = variable("CONSUL_HTTP_AUTH")
 
     def key(self, until: float) -> Key:
         """Return the key, as a majority of the servers knows it."""
@@ -240,7 +271,7 @@ class Api:
     def give_back(self, session: str, until: float) -> None:
         """Free the key without a lock delay, if the session holds it; end the session."""
         unlock = {"Verb": "unlock", "Key": self.name, "Flags": LOCK_FLAGS, "Session": session}
-        steps = [{"KV": {**unlock, **self._in_namespace()}}]
+        steps = [{"KV": {**unlock, **self._scope()}}]
         self.ask("PUT", "/v1/txn", until, steps, good=(200, 409))
         self.end_session(session, until)
 
@@ -249,7 +280,7 @@ class Api:
         value = b64encode(candidate.encode()).decode()
         lock = {"Verb": "lock", "Key": self.name, "Value": value, "Flags": LOCK_FLAGS}
         read = {"Verb": "get", "Key": self.name}
-        steps = [{"KV": {**step, **self._in_namespace()}} for step in (lock, read)]
+        steps = [{"KV": {**step, **self._scope()}} for step in (lock, read)]
         steps[0]["KV"]["Session"] = session
         answer = self.ask("PUT", "/v1/txn", until, steps, good=(200, 409))
         return _key(answer.json["Results"][-1]["KV"]) if answer.status == 200 else None
@@ -264,7 +295,8 @@ class Api:
         **asked: Any,
     ) -> Answer:
         """Make a request. Raises ``StoreError`` unless the answer has a good status."""
-        path = f"{path}?{urlencode({**asked, **self._namespace})}"
+        scope = _given(ns=self._namespace, partition=self._partition)
+        path = f"{path}?{urlencode({**asked, **scope})}"
         answer = self._send(method, path, until, body)
         if answer.status in (401, 403) and self._token.forget():
             answer = self._send(method, path, until, body)
@@ -285,10 +317,17 @@ class Api:
     def _send(self, method: str, path: str, until: float, body: Any) -> Answer:
         token = self._token.get()
         headers = {"X-Consul-Token": token} if token else {}
+        if self._login:
+            user, _, password = self._login.partition(":")
+            headers["Authorization"] = f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"
         return self.http.ask(method, path, until - self.now(), body, headers)
 
-    def _in_namespace(self) -> dict[str, str]:
-        return {"Namespace": self._namespace["ns"]} if self._namespace else {}
+    def _scope(self) -> dict[str, str]:
+        return _given(Namespace=self._namespace, Partition=self._partition)
+
+
+def _given(**values: str | None) -> dict[str, str]:
+    return {name: value for name, value in values.items() if value}
 
 
 class ConsulStore(Store[str]):

@@ -35,6 +35,7 @@ from otpy._stores.credentials import (
     TlsFiles,
     checked_file,
     checked_secret,
+    flag_variable,
     variable,
 )
 from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
@@ -77,7 +78,9 @@ class Etcd(StoreElection):
     ``endpoints`` are the URLs of the members, in a list or separated by commas. The options are
     those of ``etcdctl``. What is not given comes from its variables: ``ETCDCTL_ENDPOINTS``,
     ``ETCDCTL_USER``, ``ETCDCTL_PASSWORD``, ``ETCDCTL_CACERT``, ``ETCDCTL_CERT``, ``ETCDCTL_KEY``.
-    ``password`` may also be the ``Path`` of a file, or a function that returns it.
+    ``password`` may also be the ``Path`` of a file, or a function that returns it. As with
+    ``etcdctl``, an address without a scheme means TLS if you name any of the three files, or set
+    ``ETCDCTL_INSECURE_TRANSPORT=false``. otpy always verifies the server's certificate.
 
     etcd counts in whole seconds, so it keeps the key of a silent leader for ``ttl`` rounded up.
 
@@ -141,8 +144,14 @@ def _access(election: Etcd) -> Access:
     ca, cert, key = (checked_file("Etcd", name, option(name)) for name in FILES)
     urls = election.endpoints
     if urls is None:
+        if variable("ETCDCTL_DISCOVERY_SRV"):
+            raise BadArgument(
+                "Etcd: otpy does not look up the members by ETCDCTL_DISCOVERY_SRV; pass their URLs "
+                "as endpoints="
+            )
         urls = variable("ETCDCTL_ENDPOINTS") or f"127.0.0.1:{PORT}"
-    endpoints = endpoints_of("Etcd", urls, PORT, any((ca, cert, key)))
+    tls = any((ca, cert, key)) or flag_variable("ETCDCTL_INSECURE_TRANSPORT") is False
+    endpoints = endpoints_of("Etcd", urls, PORT, tls)
     # A password may begin or end with a blank, so it is tried as it is before it is trimmed.
     user: object = election.user
     password: Secret | None = election.password

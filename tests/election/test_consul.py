@@ -1,5 +1,6 @@
 """Elections by a key of Consul, on servers of their own."""
 
+import os
 import subprocess
 import tempfile
 import threading
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from otpy.election.consul import VARIABLES, Consul
+from otpy.election.consul import Consul
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -55,8 +56,8 @@ def strict(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def no_variables(monkeypatch):
-    for variable in (*VARIABLES.values(), "CONSUL_HTTP_SSL", "CONSUL_HTTP_TOKEN_FILE"):
-        monkeypatch.delenv(variable, raising=False)
+    for variable in [name for name in os.environ if name.startswith("CONSUL_")]:
+        monkeypatch.delenv(variable)
 
 
 @pytest.fixture
@@ -362,7 +363,7 @@ def test_the_next_agent_is_asked_when_one_does_not_answer(server, name):
 
 
 def test_consuls_own_variables_are_enough(strict, name, monkeypatch):
-    monkeypatch.setenv("CONSUL_HTTP_ADDR", strict.https.removeprefix("https://"))
+    monkeypatch.setenv("CONSUL_HTTP_ADDR", strict.https.replace("https://", "http://"))
     monkeypatch.setenv("CONSUL_HTTP_SSL", "true")
     monkeypatch.setenv("CONSUL_HTTP_TOKEN", strict.token)
     monkeypatch.setenv("CONSUL_CACERT", strict.signed)
@@ -372,6 +373,23 @@ def test_consuls_own_variables_are_enough(strict, name, monkeypatch):
     election = Consul(name)
     assert strict.token not in repr(election)
     assert isinstance(election.store("me", now).acquire(None, 5.0), Acquired)
+    monkeypatch.setenv("CONSUL_TLS_SERVER_NAME", "server.dc1.consul")
+    with pytest.raises(StoreError, match=r"not valid for 'server\.dc1\.consul'"):
+        Consul(name).store("me", now).acquire(None, 5.0)
+
+
+def test_a_setting_for_tls_that_would_have_no_effect_is_refused(monkeypatch):
+    with pytest.raises(BadArgument, match="begin it with https://"):
+        Consul("job", "127.0.0.1:1", ca="ca.pem")
+    monkeypatch.setenv("CONSUL_CACERT", "ca.pem")
+    assert Consul("job", "127.0.0.1:1").ca == "ca.pem"
+    monkeypatch.delenv("CONSUL_CACERT")
+    monkeypatch.setenv("CONSUL_CAPATH", "authorities")
+    with pytest.raises(BadArgument, match=r"CONSUL_CAPATH.*CONSUL_CACERT"):
+        Consul("job", "https://127.0.0.1:1")
+    monkeypatch.setenv("CONSUL_HTTP_SSL", "yes")
+    with pytest.raises(BadArgument, match="CONSUL_HTTP_SSL='yes': expected true or false"):
+        Consul("job")
 
 
 def test_a_token_file_is_read_again_when_its_token_is_refused(strict, name, monkeypatch, tmp_path):
@@ -379,6 +397,7 @@ def test_a_token_file_is_read_again_when_its_token_is_refused(strict, name, monk
     file, first = tmp_path / "token", token_for(strict, rights)
     file.write_text(f"\ufeff{first}\r\n")
     monkeypatch.setenv("CONSUL_HTTP_TOKEN_FILE", str(file))
+    monkeypatch.setenv("CONSUL_HTTP_TOKEN", UNKNOWN)  # the file comes first
     store = strict.election(name, 10).store("me", now)
     held = store.acquire(None, 5.0)
     accessor = strict.ask("GET", "acl/token/self", token=first)[1]["AccessorID"]
@@ -398,30 +417,36 @@ def test_an_agent_is_reached_by_its_unix_socket(name, monkeypatch):
             agent.close()
 
 
-def test_a_namespace_is_named_in_every_request(server, name, monkeypatch):
+def test_a_namespace_a_partition_and_a_login_are_named_in_every_request(server, name, monkeypatch):
     """Only Consul Enterprise has them, so this looks at the requests."""
     monkeypatch.setenv("CONSUL_NAMESPACE", "blue")
+    monkeypatch.setenv("CONSUL_PARTITION", "east")
+    monkeypatch.setenv("CONSUL_HTTP_AUTH", "me:pw")
     store, asked = Consul(name, server.url, ttl=1).store("me", now), []
-    ask = store.api.http.ask
+    ask, scope = store.api.http.ask, "ns=blue&partition=east"
 
     def record(method, path, timeout, body, headers):
         asked.append((path, body))
-        return ask(method, path.replace("ns=blue", ""), timeout, _without_namespace(body), headers)
+        assert headers == {"Authorization": f"Basic {b64encode(b'me:pw').decode()}"}
+        return ask(method, path.replace(scope, ""), timeout, _without_scope(body), headers)
 
     store.api.http.ask = record
     held = store.acquire(None, 5.0)
     store.renew(held.session, 5.0)
     store.release(held.session, 5.0)
     assert len(asked) == 7
-    assert all("ns=blue" in path for path, _ in asked)
+    assert all(scope in path for path, _ in asked)
     steps = [step for path, body in asked if "/txn" in path for step in body]
-    assert [step["KV"]["Namespace"] for step in steps] == ["blue"] * 3
+    assert [(one["KV"]["Namespace"], one["KV"]["Partition"]) for one in steps] == [
+        ("blue", "east")
+    ] * 3
 
 
-def _without_namespace(body):
+def _without_scope(body):
     if not isinstance(body, list):
         return body
-    return [{"KV": {k: v for k, v in step["KV"].items() if k != "Namespace"}} for step in body]
+    scope = ("Namespace", "Partition")
+    return [{"KV": {k: v for k, v in step["KV"].items() if k not in scope}} for step in body]
 
 
 @pytest.mark.parametrize(

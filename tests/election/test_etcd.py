@@ -577,6 +577,14 @@ def test_bad_options_are_refused_at_once(options, expected):
         Etcd("warmer", **options)
 
 
+def test_the_variables_of_etcdctl_may_demand_tls_or_other_members(monkeypatch):
+    monkeypatch.setenv("ETCDCTL_INSECURE_TRANSPORT", "false")
+    assert str(*Etcd("warmer").access.endpoints) == "https://127.0.0.1:2379"
+    monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "example.test")
+    with pytest.raises(BadArgument, match=r"ETCDCTL_DISCOVERY_SRV.*endpoints="):
+        Etcd("warmer")
+
+
 def test_what_is_not_given_comes_from_the_variables_of_etcdctl(monkeypatch):
     assert str(*Etcd("warmer").access.endpoints) == "http://127.0.0.1:2379"
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", "10.0.0.1:2379,https://10.0.0.2")
