@@ -41,7 +41,15 @@ Url: TypeAlias = str | UrlObject | Callable[[], str | UrlObject]
 
 
 def plain_url(url: Any) -> Any:
-    """Return SQLAlchemy's URL object as a str, and any other value as it is."""
+    """Return SQLAlchemy's URL object as a str, and any other value as it is.
+
+    Raises ``BadArgument`` for an engine, whose URL alone may be weaker than its settings.
+    """
+    if hasattr(url, "dialect") and hasattr(url, "url"):
+        raise BadArgument(
+            f"<{type_name(url)}>: expected a URL, such as engine.url. otpy cannot see the engine's "
+            "connect_args, so write any settings for TLS into that URL"
+        )
     if not hasattr(url, "render_as_string"):
         return url
     # That method would write a blank in an option as "+", and may leave the database unquoted.
@@ -132,6 +140,8 @@ class Changing(Generic[A]):
         except TimeoutError:
             raise StoreError(f"{SOURCE} has not returned in time") from None
         calls.pop(key, None)
+        if isinstance(error, StoreRefused):
+            raise StoreRefused(str(error))
         if error is not None:
             raise StoreError(f"{SOURCE} raised {type_name(error)}: {text_of(error)}")
         found = call.result()

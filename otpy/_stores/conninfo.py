@@ -11,14 +11,15 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import psycopg
-from psycopg.conninfo import conninfo_to_dict
+from psycopg import pq
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from otpy._stores.host_options import has_bad_port, is_port, listed_hosts, split_port
 from otpy._stores.postgres import SCHEME
 from otpy._stores.route import Host, is_socket_path
-from otpy._stores.server_url import BAD_PORT, parsed
+from otpy._stores.server_url import BAD_PORT, check_database, parsed
 from otpy._system.users import home_folders
-from otpy.terms.errors import BadArgument
+from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.secrets import trimmed
 
 Params = dict[str, Any]  # libpq's parameters, for one host
@@ -42,6 +43,7 @@ DEFAULTS: Params = {
 EXAMPLE = "postgresql://user@host/db"
 DEFAULT_CERTIFICATE = ".postgresql/postgresql.crt"  # the client's, in the home folder
 NO_FILE = f"{os.devnull}/none"
+TLS_ADVICE = "otpy takes libpq's options for TLS, such as sslmode=verify-full and sslrootcert=FILE"
 
 
 @dataclass(frozen=True, repr=False)
@@ -51,6 +53,7 @@ class Conninfo:
     text: str
     params: list[Params]
     hosts: list[Host]
+    has_service: bool  # if so, the hosts may come from a file that changes
 
 
 class _Server(NamedTuple):
@@ -70,19 +73,43 @@ def without_denied_certificate(params: Params) -> Params:
     """Return parameters with which a home folder that may not be entered has no certificate.
 
     Otherwise libpq gives up on TLS when it looks there, as under systemd's ``ProtectHome=yes``.
+    Raises ``StoreRefused`` if that folder decides whether the server is verified.
     """
-    named = (params.get("sslcert"), os.environ.get("PGSSLCERT"))
-    if any(named) or params.get("service") or os.environ.get("PGSERVICE"):  # a service may name one
-        return params
-    is_denied = False
+    denied: list[str] = []
     for home in home_folders():  # which of them counts depends on the version of libpq
         try:
             os.stat(os.path.join(home, DEFAULT_CERTIFICATE))
-        except OSError as error:
-            is_denied |= isinstance(error, PermissionError)
+        except PermissionError:
+            denied.append(home)
+        except OSError:
+            continue
         else:
             return params
-    return {**params, "sslcert": NO_FILE} if is_denied else params
+    if not denied:
+        return params
+    settings = _completed(params)
+    if settings.get("sslcert") or settings.get("sslcertmode") == "disable":
+        return params
+    home = os.path.expanduser("~")
+    if home in denied and settings.get("sslmode") == "require" and not settings.get("sslrootcert"):
+        raise StoreRefused(
+            f"sslmode=require verifies the server if {home}/.postgresql/root.crt exists, but this "
+            "program may not look there; name the file of the authority with sslrootcert=, or set "
+            "HOME to a folder that the program may read"
+        )
+    return {**params, "sslcert": NO_FILE}
+
+
+def _completed(given: Params) -> dict[str, str]:
+    """Return the parameters with what libpq adds from a service file and from its variables."""
+    # libpq has no function for this, but it completes the parameters before it checks them.
+    invalid: Params = {**given, "target_session_attrs": "none"}
+    never_connected = pq.PGconn.connect_start(make_conninfo(**invalid).encode())
+    try:
+        found = never_connected.info
+        return {one.keyword.decode(): os.fsdecode(one.val) for one in found if one.val}
+    finally:
+        never_connected.finish()
 
 
 def _for_libpq(conninfo: str) -> str:
@@ -143,6 +170,8 @@ def _options(conninfo: str) -> Params:
         why = str(error).strip().replace(text, "...")
         if why.endswith('"ssl"'):
             why += f" (in a URL, ssl= takes one of {', '.join(SSL_MODES)})"
+        elif re.search(r'"\w*(ssl|tls)\w*"$', why):  # such as pg8000's ``ssl_context``
+            why += f" ({TLS_ADVICE})"
         raise BadArgument(why) from None
     if "sslmode" in given:
         mode = given["sslmode"].lower()
@@ -154,11 +183,13 @@ def _options(conninfo: str) -> Params:
     return given
 
 
-def _pop_servers(given: Params) -> list[_Server]:
+def _pop_servers(given: Params, has_service: bool) -> list[_Server]:
     """Remove the lists of hosts and ports, and pair them as libpq does. Raises ``BadArgument``."""
+    variables = {name: os.environ.get(variable, "") for name, variable in SEVERAL.items()}
+    defaults = _completed(given) if has_service else variables
     lists: dict[str, list[str]] = {}
-    for name, variable in SEVERAL.items():
-        items = str(given.pop(name, None) or os.environ.get(variable, ""))
+    for name in SEVERAL:
+        items = str(given.pop(name, None) or defaults.get(name, ""))
         lists[name] = [trimmed(item) for item in items.split(",")]
     for port in lists["port"]:
         if not is_port(port):
@@ -207,6 +238,8 @@ def _earlier_servers(url: str, last: list[_Server]) -> list[_Server]:
 
 
 def _parse(conninfo: str) -> Conninfo:
+    if base := BEFORE_QUERY.match(conninfo):
+        check_database(base[0].removeprefix("postgresql://").partition("/")[2])
     given = _options(conninfo)
     for name in FILES:
         path = given.get(name)
@@ -216,7 +249,10 @@ def _parse(conninfo: str) -> Conninfo:
                 raise BadArgument(f"{name}={path}: there is no such file")
     if any(map(has_bad_port, listed_hosts(_query_values(conninfo, "host")))):
         raise BadArgument(f"in a host=, {BAD_PORT}; write each host as in host=db1:5432")
-    servers = _pop_servers(given)
+    has_service = bool(given.get("service") or os.environ.get("PGSERVICE"))
+    servers = _pop_servers(given, has_service)
+    if any("@" in one.host and not is_socket_path(one.host) for one in servers):
+        raise BadArgument("the host has an '@'")  # DNS would get the end of the password
     # With ``hostaddr``, a host is only a name for TLS and passwords, and selects no server.
     if _query_values(conninfo, "host") and not any(server.hostaddr for server in servers):
         servers = _with_all_hosts(conninfo, servers)
@@ -231,4 +267,4 @@ def _parse(conninfo: str) -> Conninfo:
         for server in servers
     ]
     hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
-    return Conninfo(conninfo, params, hosts)
+    return Conninfo(conninfo, params, hosts, has_service)

@@ -31,7 +31,7 @@ from otpy._stores.postgres_query import Query
 from otpy._stores.postgres_query import Row as Row
 from otpy._stores.route import is_socket_path
 from otpy._system import clocks
-from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import without
 from otpy.terms.values import INFINITE
 
@@ -295,6 +295,15 @@ class Database(Dialer[Conninfo, Connection]):
         if self.connection and self.connection.pgconn.transaction_status != IDLE:
             self.close()
         return None
+
+    def _connect(self, until: float) -> Connection:
+        if self.url.has_service:  # libpq reads its file for each connection
+            try:
+                self.url = conninfo_of(self.url.text)
+            except BadArgument as error:
+                raise StoreRefused(str(error)) from None
+            self.hosts, self.index = self.url.hosts, 0
+        return super()._connect(until)
 
     def _log_in(self, address: str, until: float) -> Connection:
         params = without_denied_certificate(self.url.params[self.index])

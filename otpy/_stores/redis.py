@@ -4,12 +4,13 @@ import re
 from dataclasses import dataclass, field
 
 from otpy._stores.route import Host
-from otpy._stores.server_url import ServerUrl, Tls, Verification, parsed
+from otpy._stores.server_url import ServerUrl, Tls, Verification, merged, parsed
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
 
 PORT, SENTINEL_PORT = 6379, 26379
 SCHEME = r"(?i)((redis|valkey)(s|cache)?(\+(sentinel|socket|unix))?|sentinels?|unix|socket)://"
+SECURE = ("rediss", "valkeys", "sentinels")
 EXAMPLE = "redis://:PASSWORD@HOST:6379/0"
 TLS_FILES = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
 KNOWN = ", ".join(
@@ -28,7 +29,7 @@ class RedisUrl:
     """A server, or its sentinels. An empty ``master`` stands for the only one that they watch."""
 
     hosts: list[Host]
-    user: str
+    user: str = field(repr=False)  # without its colon, a password is taken for the user
     password: str = field(repr=False)
     db: int
     tls: Tls | None
@@ -62,9 +63,8 @@ def _parse(text: str) -> RedisUrl:
         port = SENTINEL_PORT if has_sentinels else PORT
         hosts = [host for one in (url, *others) for host in one.hosts(port)]
         parts = [part for part in url.path.split("/") if part]
-    for other in others:
-        url.options = other.options | url.options
-    options = url.options
+    pairs = (pair for one in (*reversed(others), url) for pair in one.options.items())
+    options = url.options = merged(pairs)
     master = options.pop("master_name", "")
     if master and not has_sentinels:
         raise BadArgument("master_name= needs the scheme sentinel")
@@ -74,14 +74,13 @@ def _parse(text: str) -> RedisUrl:
     if not db.isdecimal():
         raise BadArgument("the database is not a number")
     sentinel = options.pop("sentinel_username", ""), options.pop("sentinel_password", "")
-    tls = _tls(url)
+    tls = _tls(url, any(one.scheme.startswith(SECURE) for one in (url, *others)))
     url.check_rest(IGNORED, KNOWN)
     return RedisUrl(hosts, url.user, url.password, int(db), tls, has_sentinels, master, *sentinel)
 
 
-def _tls(url: ServerUrl) -> Tls | None:
-    is_secure = url.flag("ssl") or url.scheme.startswith(("rediss", "valkeys", "sentinels"))
-    if not is_secure:
+def _tls(url: ServerUrl, has_secure_scheme: bool) -> Tls | None:
+    if not (url.flag("ssl") or has_secure_scheme):
         if any(name.startswith("ssl_") for name in url.options):
             raise BadArgument("options of TLS need the scheme rediss")
         return None
@@ -91,4 +90,4 @@ def _tls(url: ServerUrl) -> Tls | None:
     verification: Verification = "identity"
     if url.flag("ssl_check_hostname") is False:
         verification = "authority"
-    return Tls(url, TLS_FILES, "none" if required == "none" else verification)
+    return Tls(url.files(TLS_FILES), "none" if required == "none" else verification)

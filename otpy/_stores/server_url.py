@@ -2,7 +2,7 @@
 
 import re
 import ssl
-from collections.abc import Callable, Collection, Generator
+from collections.abc import Callable, Collection, Generator, Iterable
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
@@ -47,7 +47,11 @@ class ServerUrl:
             raise BadArgument("the path has an '@'")
         user, _, password = credentials.partition(":")
         pairs = [pair.partition("=") for pair in (found["query"] or "").split("&") if pair]
-        options = {name.lower().replace("-", "_"): unquote(value) for name, _, value in pairs}
+        if any("@" in name for name, _, _ in pairs):
+            raise BadArgument("the name of an option has an '@'")
+        options = merged(
+            (name.lower().replace("-", "_"), unquote(value)) for name, _, value in pairs
+        )
         if hosts := [unquote(value) for name, _, value in pairs if name == "host"]:
             options["host"] = ",".join(hosts)
         user = options.pop("username", None) or options.pop("user", None) or unquote(user)
@@ -77,11 +81,40 @@ class ServerUrl:
             raise BadArgument(f"{name}={value} is neither true nor false")
         return None if value is None else FLAGS[value.lower()]
 
+    def files(self, names: tuple[str, str, str], folder: str | None = None) -> TlsFiles:
+        """Remove the options for the authority, the certificate and the key, and return these."""
+        ca, cert, key = (self.options.pop(name, None) or None for name in names)
+        return TlsFiles(ca, cert, key, names, folder)
+
     def check_rest(self, ignored: Collection[str], known: str) -> None:
         """Raise ``BadArgument`` for an option that is left: it may be a mistyped one of TLS."""
         for name in self.options:
             if name not in ignored:
                 raise BadArgument(f"the option {name!r} is not one of {known}")
+
+
+def merged(options: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Return the last value of each option. Raises ``BadArgument`` if those of TLS disagree."""
+    found: dict[str, str] = {}
+    for name, value in options:
+        if is_of_tls(name) and found.get(name, value) != value:
+            raise BadArgument(f"the option {name!r} has two different values")
+        found[name] = value
+    return found
+
+
+def is_of_tls(name: str) -> bool:
+    """Return whether the option with this name concerns TLS."""
+    return "ssl" in name or "tls" in name
+
+
+def check_database(name: str) -> None:
+    """Raise ``BadArgument`` if a URL's path looks like the end of a password, and a server.
+
+    Another piece of that password would be sent to DNS as the name of the host.
+    """
+    if re.search("@.*[:/]", name):
+        raise BadArgument("the path has an '@'")
 
 
 def _host(text: str, default_port: int) -> Host:
@@ -100,32 +133,44 @@ def parsed(url: object, parse: Callable[[str], T], example: str, tidy: Callable[
         return parse(text)
     except BadArgument as error:
         why = without(str(error), text)
-    hint = ENCODE if HIDDEN in why or re.search(r"://.*[/?].*@", text) else ""
+    hint = ENCODE if HIDDEN in why else ""
+    if unsure := re.search(r"(?s)://(.*[/?].*)@", text):  # all of this may be the password
+        as_password = f"://:{unsure[1]}@"
+        for spelling in (as_password, as_password.lower().replace("-", "_")):  # as in ``options``
+            why = without(why, spelling)
+        hint = ENCODE
     raise BadArgument(f"{shown_address(text)}: {why}; expected a URL such as {example}{hint}")
 
 
+@dataclass(frozen=True, slots=True)
 class Tls:
-    """The TLS settings of a server. Raises ``BadArgument`` if a file cannot be used."""
+    """The TLS settings of a server. Raises ``BadArgument`` if they cannot be used."""
 
-    def __init__(
-        self, url: ServerUrl, names: tuple[str, str, str], verification: Verification
-    ) -> None:
-        ca, cert, key = (url.options.pop(name, None) or None for name in names)
-        self.verification = verification
-        self._files = TlsFiles(ca, cert, key, names)
-        self._has_files = bool(ca or cert or key)
-        if self._has_files:
-            self._files.context()
+    files: TlsFiles
+    verification: Verification
+    ciphers: str | None = None  # in OpenSSL's notation
+    least_version: ssl.TLSVersion | None = None
+
+    def __post_init__(self) -> None:
+        if self.files.is_given or self.ciphers:
+            self.context()
 
     def context(self) -> ssl.SSLContext:
         """Return the settings, with the files as they are now."""
-        if self.verification == "none" and not self._has_files:
+        if self.verification == "none" and not self.files.is_given:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # it takes long to load authorities
         else:
-            context = self._files.context()
+            context = self.files.context()
         context.check_hostname = self.verification == "identity"
         if self.verification == "none":
             context.verify_mode = ssl.CERT_NONE
+        if self.least_version:
+            context.minimum_version = self.least_version
+        if self.ciphers:
+            try:
+                context.set_ciphers(self.ciphers)
+            except ssl.SSLError:
+                raise BadArgument(f"OpenSSL has none of the ciphers {self.ciphers}") from None
         return context
 
 

@@ -3,20 +3,19 @@
 The ledger and elections do not use Django's connections, because those have no deadlines.
 """
 
-import configparser
-import os
 from dataclasses import dataclass
-from pathlib import PurePath
 from typing import Any
-from urllib.parse import quote, urlencode
 
 from django.db import connections
 
+from otpy.django._mysql_options import url_for
 from otpy.django._settings import is_testing
 from otpy.terms.errors import StoreRefused
 
-OF_PSYCOPG = ("prepare_threshold", "autocommit", "client_encoding")  # not parameters of libpq
-MYSQL_FILE_KEYS = {"socket": "unix_socket", "db": "database", "passwd": "password"}
+OF_PSYCOPG = (  # not parameters of libpq
+    *("autocommit", "client_encoding", "connection_factory", "context", "cursor_factory"),
+    *("prepare_threshold", "row_factory"),
+)
 ADVICE = {
     "postgresql": "put HOST, PORT, USER and PASSWORD there, and libpq's parameters into OPTIONS",
     "mysql": "put USER, PASSWORD and HOST there, not into an option file. HOST 'localhost' means "
@@ -36,8 +35,10 @@ class Address:
     def __call__(self) -> str:
         wrapper: Any = connections.create_connection(self.alias)
         wrapper.settings_dict = {**wrapper.settings_dict, "NAME": self.name}
-        is_mysql = self.vendor == "mysql"
-        return _mysql_url(wrapper.get_connection_params()) if is_mysql else _conninfo(wrapper)
+        if self.vendor != "mysql":
+            return _conninfo(wrapper)
+        is_pymysql = wrapper.Database.__name__ == "pymysql"
+        return url_for(wrapper.get_connection_params(), is_pymysql)
 
     @property
     def otpy_advice(self) -> str:
@@ -71,40 +72,6 @@ def _conninfo(wrapper: Any) -> str:
     texts = {
         name: str(value).replace("\\", "\\\\").replace("'", "\\'")
         for name, value in given.items()
-        if isinstance(value, (str, int, PurePath)) and name not in OF_PSYCOPG
+        if value is not None and name not in OF_PSYCOPG
     }
     return " ".join(f"{name}='{text}'" for name, text in texts.items())
-
-
-def _mysql_url(params: dict[str, Any]) -> str:
-    given = {MYSQL_FILE_KEYS.get(name, name): value for name, value in params.items()}
-    given = _option_file(given.get("read_default_file"), given.get("read_default_group")) | given
-    tls: Any = given.get("ssl")
-    options = {name: value for name, value in given.items() if name.startswith("ssl_") and value}
-    if hasattr(tls, "items"):
-        options |= {f"ssl_{name}": tls[name] for name in ("ca", "cert", "key") if tls.get(name)}
-        if tls.get("ca") and not tls.get("check_hostname"):
-            options.setdefault("ssl_mode", "VERIFY_CA")  # as mysqlclient does
-    if tls:
-        options["ssl"] = "true"
-    if given.get("unix_socket"):
-        options["unix_socket"] = given["unix_socket"]
-    user, password, host, database = (
-        quote(str(given.get(name, "")), safe="")
-        for name in ("user", "password", "host", "database")
-    )
-    query = urlencode(options, quote_via=quote)
-    return f"mysql://{user}:{password}@{host}:{given.get('port', '')}/{database}?{query}"
-
-
-def _option_file(path: str | None, group: str | None) -> dict[str, Any]:
-    """Return what a file such as ``my.cnf`` says about the connection."""
-    parser = configparser.RawConfigParser(allow_no_value=True, strict=False)
-    parser.read([os.path.expanduser(path)] if path else [])
-    found: dict[str, Any] = {}
-    for section in ("client", group):
-        if section is not None and parser.has_section(section):
-            for name, value in parser.items(section):
-                key = name.replace("-", "_")
-                found[MYSQL_FILE_KEYS.get(key, key)] = (value or "").strip("'\"")
-    return found

@@ -108,10 +108,14 @@ class MySQL(ServerElection, WithLock):
     """An election in MySQL or MariaDB: ``MySQL("warmer", "mysql://user:password@host/db")``.
 
     ``url`` is written as for SQLAlchemy, Celery or dj-database-url. Of several hosts, separated by
-    commas, the first one that takes writes is used. Its options are ``unix_socket``, ``ssl_ca``,
-    ``ssl_cert``, ``ssl_key`` and ``ssl_mode``. Without any, TLS is used if the server has it, and
-    the certificate is not verified. ``url`` may also be SQLAlchemy's URL object, or a function that
-    returns the URL for each connection.
+    commas, the first one that takes writes is used. ``url`` may also be SQLAlchemy's URL object, or
+    a function that returns the URL for each connection.
+
+    The URL's options are ``unix_socket``, ``ssl_mode``, ``ssl_ca``, ``ssl_capath``, ``ssl_cert``,
+    ``ssl_key``, ``ssl_cipher`` and ``tls_version``. Without any, TLS is used if the server has it,
+    and the certificate is not verified. PyMySQL's flags, such as ``ssl_verify_identity``, work too,
+    and if they disagree with ``ssl_mode``, the stricter one applies. Any other option for TLS is
+    refused.
 
     The table is created if it does not exist. This needs PyMySQL:
     ``pip install 'otpy-actors[mysql]'``.

@@ -16,6 +16,7 @@ from tests.helpers.servers.certificates import certificate
     [
         ("a, b:7\nhttps://c/x/,", 5, False, "http://a:5 http://b:7 https://c:5/x"),
         (["a", "http://b"], None, True, "https://a:443 http://b:80"),
+        ("a,http://b,unix:///c", 5, "always", "https://a:5 https://b:5 unix:///c"),
         ("[::1]:7,unix:///a.sock", 5, True, "https://[::1]:7 unix:///a.sock"),
     ],
 )
@@ -53,6 +54,10 @@ def test_a_port_is_a_number_from_1_to_65535(parse, scheme):
         ("ssl_verify_cert=1", True, "identity"),
         ("ssl_verify_cert=1&ssl_check_hostname=0", True, "authority"),
         ("ssl_verify_identity=1", True, "identity"),
+        ("ssl_mode=required&ssl_verify_identity=1", True, "identity"),
+        ("ssl_mode=preferred&ssl=1", True, "none"),
+        ("ssl=0&ssl_verify_cert=1", True, "identity"),
+        ("ssl_mode=required&ssl_capath=.", True, "authority"),
     ],
 )
 def test_the_tls_options_of_mysql_decide_what_is_verified(query, needs_tls, verification):
@@ -64,6 +69,7 @@ def test_the_tls_options_of_mysql_decide_what_is_verified(query, needs_tls, veri
     ("url", "mode", "checks_name"),
     [
         ("redis://a?ssl=1", ssl.CERT_REQUIRED, True),
+        ("redis://a,rediss://b", ssl.CERT_REQUIRED, True),
         ("rediss://a?ssl_check_hostname=no", ssl.CERT_REQUIRED, False),
         ("rediss://a?ssl_cert_reqs=CERT_NONE", ssl.CERT_NONE, False),
     ],
@@ -77,3 +83,47 @@ def test_a_url_that_names_no_authority_trusts_those_of_the_system(tmp_path, monk
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate(tmp_path)))
     trusted = redis_url("rediss://a").tls.context().get_ca_certs()
     assert ((("commonName", "127.0.0.1"),),) in [one["subject"] for one in trusted]
+
+
+def test_mysql_demands_the_least_of_the_listed_versions_of_tls():
+    for versions, least in (("TLSv1.3", "TLSv1_3"), ("TLSv1.2,TLSv1.3", "TLSv1_2")):
+        context = mysql_url(f"mysql://a/db?tls_version={versions}").tls.context()
+        assert context.minimum_version == ssl.TLSVersion[least]
+
+
+@pytest.mark.parametrize(
+    ("parse", "url", "why"),
+    [
+        (redis_url, "rediss://a?ssl_cert_reqs=required&ssl_cert_reqs=none", "two different"),
+        (redis_url, "rediss://a?ssl_cert_reqs=none,rediss://b?ssl_cert_reqs=required", "two diff"),
+        (redis_url, "rediss://a?ssl_min_version=772", "'ssl_min_version' is not one of"),
+        (mysql_url, "mysql://a/db?ssl_crl=crl.pem", "'ssl_crl' is not one of"),
+        (mysql_url, "mysql://a/db?ssl_cipher=none-such", "none of the ciphers"),
+        (mysql_url, "mysql://a/db?tls_version=TLSv1.1", "neither TLSv1.2 nor TLSv1.3"),
+    ],
+)
+def test_a_tls_option_that_cannot_be_honoured_is_refused(parse, url, why):
+    with pytest.raises(BadArgument, match=why):
+        parse(url)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "redis://:123?Hunter-Two@a/0",
+        "redis://:123?Hunter-Two=x@a/0",
+        "redis://Hunter/Two@a/0",
+        "mysql://me:x@/Hunter@a/db",
+        "postgresql://me:x@Hunter/Two@a/db",
+        "postgresql://me:x?y@Hunter@a/db",
+        "https://Hunter/Two@a",
+    ],
+)
+def test_no_piece_of_a_misread_password_is_quoted_or_taken_for_a_host(url):
+    parsers = {"redis": redis_url, "mysql": mysql_url}
+    if url.startswith("postgresql"):
+        parsers["postgresql"] = pytest.importorskip("otpy._stores.conninfo").conninfo_of
+    parse = parsers.get(url.partition(":")[0], lambda url: endpoints_of("Store", url, 5, False))
+    with pytest.raises(BadArgument, match="password") as raised:
+        parse(url)
+    assert "hunter" not in str(raised.value).lower()

@@ -1,6 +1,7 @@
 """What is special about MySQL and MariaDB: their URLs, logins, rights and settings."""
 
 import re
+import ssl
 import sys
 import time
 from contextlib import closing
@@ -129,6 +130,22 @@ def test_the_command_names_the_statements_that_grant_a_missing_right(
         server.sql(f"REVOKE SHOW VIEW ON {database}.* FROM {database}")
     assert main(["cron", "list", user]) == 2
     assert "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_cron_entry" in capsys.readouterr().err
+
+
+def test_djangos_ssl_context_decides_which_server_is_trusted(server, database):
+    url_for = pytest.importorskip("otpy.django._mysql_options").url_for
+
+    def holder(**options):
+        given = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": database}
+        return store(lambda: url_for(given | options, is_pymysql=True)).holder(5.0)
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with pytest.raises(StoreRefused, match="certificate is not accepted"):
+        holder(ssl=context)
+    context.load_verify_locations(server.pem)
+    assert holder(ssl=context) is None
+    with pytest.raises(StoreRefused, match=r"^otpy cannot honour the TLS setting ssl_crl"):
+        holder(ssl_crl="crl.pem")
 
 
 def test_tls_and_a_socket(server, database, user):

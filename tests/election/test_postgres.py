@@ -8,6 +8,7 @@ import threading
 import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -639,6 +640,20 @@ def test_a_url_works_as_other_tools_and_files_have_it(server, name, form):
     assert isinstance(one.acquire(None, 5.0), Acquired)
 
 
+def test_a_service_overrides_the_variables_and_is_read_for_each_connection(
+    server, standby, name, tmp_path, monkeypatch
+):
+    (file := tmp_path / "services").write_text(f"[shop]\nhost=127.0.0.1\nport={standby.port}\n")
+    for variable, value in {"SERVICEFILE": file, "HOST": tmp_path, "PORT": 1}.items():
+        monkeypatch.setenv(f"PG{variable}", str(value))
+    store = Postgres(name, "service=shop user=postgres").store("one", now)
+    with pytest.raises(StoreError, match=rf"port {standby.port}: .*read-only"):
+        store.acquire(None, 5.0)
+    file.write_text(f"[shop]\nhost=127.0.0.1,127.0.0.1\nport={standby.port},{server.port}\n")
+    assert isinstance(store.acquire(None, 5.0), Acquired)
+    monkeypatch.undo()  # the fixtures connect, too
+
+
 def test_tls_with_the_files_that_libpq_knows(own_server, name):
     server = own_server("postgres")
     authority = server.add_certificate()
@@ -674,6 +689,8 @@ def test_the_variables_of_libpq_are_used(server, name, monkeypatch):
         ({"url": "postgresql:///?colour=red"}, "colour"),
         ({"url": "host=a,b port=1,2,3"}, "one for each host"),
         ({"url": "port=http"}, "a number from 1 to 65535"),
+        ({"url": "postgresql+pg8000://a/b?ssl_context=true"}, "sslmode=verify-full"),
+        ({"url": SimpleNamespace(dialect=None, url=None)}, "connect_args"),  # an engine
         ({"url": "sslmode=yes"}, "verify-full"),
         ({"url": "sslrootcert=/no/such.pem"}, "no such file"),
         ({"schema": ""}, "a name of 1 to 63 bytes"),

@@ -235,7 +235,7 @@ def test_the_errors_of_commands_show_no_secret(capsys, monkeypatch, tmp_path):
 
 
 def test_the_commands_that_look_at_a_node_show_no_secret(tmp_path, logged):
-    class Job(Leader, election=Postgres("job", DATABASES[0].format(f"{PORT}/{SECRET}"))):
+    class Job(Leader, election=Postgres("job", DATABASES[0].format(f"{PORT}@{SECRET}"))):
         def init(self, settings):
             return Ok(settings)
 

@@ -139,15 +139,18 @@ def test_searches_pass_over_denied_folders_such_as_the_current_one(machine):
     assert (folder / "leases").is_dir()
 
 
-def test_postgres_is_reached_with_tls_from_a_denied_home(machine):
+def test_postgres_is_reached_with_tls_from_a_denied_home_if_its_authority_is_named(machine):
     with closing(Server()) as server:
-        server.add_certificate()
+        authority = server.add_certificate()
         server.sql("ALTER SYSTEM SET ssl = on")
         server.sql("SELECT pg_reload_conf()")
         until(lambda: server.sql("SHOW ssl") == [("on",)])
         variables = {"HOME": HOME, "OTPY_CLUSTER": server.url(sslmode="require")}
         variables["OTPY_COOKIE"] = COOKIE
         variables["OTPY_HOST"] = "127.0.0.1"
+        variables["OTPY_COOKIE"] = "secret"
+        machine.start(RUN, **variables).prints(f"{HOME}/.postgresql/root.crt", "sslrootcert=")
+        variables["PGSSLROOTCERT"] = authority
         program = machine.start(RUN, **variables)
         program.satisfies(lambda text: "the job runs" in text or "Permission denied" in text)
         assert "the job runs on a distributed node" in program.text

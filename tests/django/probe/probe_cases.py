@@ -38,9 +38,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy._stores.mysql import mysql_url
 from otpy.django import DatabaseElection, DatabaseLedger, DatabaseStore
-from otpy.django._databases import _mysql_url
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage.table import StateRow, Write, table_at
 from otpy.testing import assert_receive, eventually
@@ -578,11 +576,3 @@ def test_each_connection_reads_the_settings_and_its_error_names_them(node, monke
             with pytest.raises(StoreError, match=r"connects by itself.*DATABASES\['default'\]"):
                 request()
     assert (store.holder(30.0), ledger.exists()) == (None, True)
-
-
-def test_the_options_of_mysql_become_a_url(tmp_path):
-    (file := tmp_path / "my.cnf").write_text('[client]\nuser = me\npassword = "p@/%s"\nport = 7\n')
-    url = mysql_url(_mysql_url({"database": "a b", "host": "::1", "read_default_file": str(file)}))
-    assert (url.user, url.password, url.hosts, url.database) == ("me", "p@/%s", [("::1", 7)], "a b")
-    url = mysql_url(_mysql_url({"db": "a", "unix_socket": "/s", "ssl_mode": "REQUIRED"}))
-    assert (url.hosts, url.needs_tls) == ([("/s", 0)], True)
