@@ -306,9 +306,10 @@ class Database(Dialer[Conninfo, Connection]):
         return super()._connect(until)
 
     def _log_in(self, address: str, until: float) -> Connection:
-        params = without_denied_certificate(self.url.params[self.index])
-        if address and not is_socket_path(address):
+        params = self.url.params[self.index]
+        if address and not is_socket_path(address):  # libpq has no TLS on a Unix socket
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
+            params = without_denied_certificate(params)
         try:
             connection = Connection.to(params, until)
             if self._prefers_utf8 and connection.could_switch_to_utf8:

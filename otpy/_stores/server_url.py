@@ -114,7 +114,7 @@ def check_database(name: str) -> None:
     Another piece of that password would be sent to DNS as the name of the host.
     """
     if re.search("@.*[:/]", name):
-        raise BadArgument("the path has an '@'")
+        raise BadArgument("the path has an '@' (in the name of a database, write it as %40)")
 
 
 def _host(text: str, default_port: int) -> Host:

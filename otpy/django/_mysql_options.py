@@ -114,11 +114,10 @@ def _defaults(given: Options, is_pymysql: bool) -> Options:
     path, group = given.get("read_default_file"), given.get("read_default_group")
     if "option_files" in given:
         raise StoreRefused(f"otpy does not read mysql-connector's option_files; {IN_SETTINGS}")
-    if is_pymysql:
-        path = path or (group and ("c:\\my.ini" if os.name == "nt" else "/etc/my.cnf"))
-        return _option_file(path, (group or "client",), given, is_pymysql) if path else {}
     if group and not path:
         raise StoreRefused(f"otpy does not search for the read_default_group; {IN_SETTINGS}")
+    if is_pymysql:
+        return _option_file(path, (group or "client",), given, is_pymysql) if path else {}
     found = {name: os.environ[one] for name, one in C_VARIABLES.items() if one in os.environ}
     groups = (*C_GROUPS, group or "client")
     return found | (_option_file(path, groups, given, is_pymysql) if path else {})
