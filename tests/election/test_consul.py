@@ -417,8 +417,8 @@ def test_an_agent_is_reached_by_its_unix_socket(name, monkeypatch):
             agent.close()
 
 
-def test_a_namespace_a_partition_and_a_login_are_named_in_every_request(server, name, monkeypatch):
-    """Only Consul Enterprise has them, so this looks at the requests."""
+def test_a_namespace_is_named_in_every_request(server, name, monkeypatch):
+    """So are a partition and a login. Only Consul Enterprise or a proxy would notice them."""
     monkeypatch.setenv("CONSUL_NAMESPACE", "blue")
     monkeypatch.setenv("CONSUL_PARTITION", "east")
     monkeypatch.setenv("CONSUL_HTTP_AUTH", "me:pw")

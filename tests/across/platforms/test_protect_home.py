@@ -139,7 +139,7 @@ def test_searches_pass_over_denied_folders_such_as_the_current_one(machine):
     assert (folder / "leases").is_dir()
 
 
-def test_postgres_is_reached_with_tls_from_a_denied_home_if_its_authority_is_named(machine):
+def test_postgres_is_reached_with_tls_from_a_denied_home(machine):
     with closing(Server()) as server:
         authority = server.add_certificate()
         server.sql("ALTER SYSTEM SET ssl = on")
