@@ -144,7 +144,7 @@ def _option_file(path: str, groups: tuple[str, ...], given: Options, is_pymysql:
                     f"the value of {key} in {path} has a comment or an escape, which otpy does not "
                     "read; give the comment a line of its own, or put the value into DATABASES"
                 )
-            found[name] = "" if written is None else parser.get(section, key)
+            found[name] = parser.get(section, key) if written else ""
     return found
 
 
