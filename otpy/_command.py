@@ -25,7 +25,7 @@ from otpy.election._fence.sweep import session_name
 from otpy.runtime._current import current
 from otpy.runtime._ending.origins import current_terms
 from otpy.runtime.logger import logger
-from otpy.runtime.reports import Reporting, facts, note_crash, with_report
+from otpy.runtime.reports import Reporting, facts, note_crash, unless_debug, with_report
 from otpy.task._process import Task, start
 from otpy.terms.errors import BadArgument, BadChildSpec, NotRegistered, NotSimulated, ProcessExit
 from otpy.terms.pid import Pid
@@ -162,6 +162,12 @@ class Command(
     ``cwd`` or a secret, or is very long, a digest follows the text. To refer to such a child, give
     it an id of your own, as in ``supervisor.child_spec((Command, {...}), id="consumer")``.
 
+    Metrics, probes and the events of supervisors never show the arguments, because anybody may read
+    the probe port. Unless you give the child an id, they name it by its program, such as ``sleep``.
+    Further commands of that program are ``sleep #2`` and so on, in the order in which the node
+    first starts them. The children of a dynamic supervisor get no numbers. The log does show the
+    arguments, as ``ps`` does, so pass a password in ``env``.
+
     Raises ``BadChildSpec`` for a wrong command, ``BadArgument`` on Windows, and ``NotSimulated`` in
     a simulation.
     """
@@ -216,6 +222,16 @@ class Command(
         return of_class(cls, command._asdict(), id=command.id)
 
     @classmethod
+    def _otpy_program(cls, id_: str, args: tuple[Any, ...]) -> str | None:
+        """Return the program of a child, unless the user has chosen the child's id."""
+        if args and cls._otpy_takes_command():
+            with suppress(BadArgument):  # a specification that was written by hand
+                command = Invocation.of(args[0])
+                if id_ in ("undefined", shlex.join(command.args)) or id_.endswith(command.digest):
+                    return command.program
+        return None
+
+    @classmethod
     def _otpy_takes_command(cls) -> bool:
         """Return False for a subclass that has its own ``run``, whose argument may be anything."""
         return inspect.getattr_static(cls, "run") is vars(Command)["run"]
@@ -257,8 +273,19 @@ class Invocation(NamedTuple):
         title = self.title
         if title == shlex.join(self.args) and not self.env and self.cwd is None:
             return title
+        return f"{title} #{self.digest}"
+
+    @property
+    def digest(self) -> str:
+        """A few digits that depend on the whole command."""
         whole = ascii((self.args, sorted(self.env.items()), self.cwd))
-        return f"{title} #{hashlib.sha256(whole.encode()).hexdigest()[:DIGEST_LENGTH]}"
+        return hashlib.sha256(whole.encode()).hexdigest()[:DIGEST_LENGTH]
+
+    @property
+    def program(self) -> str:
+        """The program's name, even if the first item is a line that was meant for a shell."""
+        path = re.match(r"\s*([\w./~+@-]+)(?:\s|$)", self.args[0])
+        return (path and os.path.basename(path[1])) or "Command"
 
     def run(
         self, stop: isolation.StopSignal, on_exit: Callable[[int], None] | None = None
@@ -347,7 +374,7 @@ def _fail(command: Invocation, kind: str, what: str) -> NoReturn:
     me, crash = current(), Crash(kind, f"`{command.title}` {what}")
     with Reporting(me.pid):
         report = {"label": "command_ended", **facts(me), "command": command.title, "reason": crash}
-        LOG.error("%s", crash.message, extra=with_report(report))
+        LOG.error("%s", crash.message, extra=with_report(report, unless_debug(LOG)))
         note_crash(me, crash, None, None)
     # A task that raises gets a second report, with a traceback that has only otpy's frames.
     process.exit(me.pid, crash)

@@ -34,7 +34,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, shown_result
 from otpy.terms.values import CalledBack, Seconds, in_seconds, is_tuple
 
 LOG = logger("otpy.gen_server")
@@ -122,7 +122,8 @@ class AgentServer(GenServer[Any]):
                 result = fn(state, *args)
                 if is_tuple(result) and len(result) == 2:
                     return Reply(*result)
-                return Stop(("bad_return_value", result))
+                hidden = shown_result(result) if self._otpy_hides_state else result
+                return Stop(("bad_return_value", hidden))
             case (str("get" | "update" | "get_and_update") as how, asked):
                 return self._of_elixir(how, asked, from_, state)
             case _:

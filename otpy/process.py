@@ -48,9 +48,7 @@ that code, such as a failing ``__repr__``, harms at most the process that it con
 - The key of a registry, the id of a child and the resource of a lock are hashed once. If the hash
   changes later, or a comparison raises, only that entry is lost.
 - Reports and exceptions show about 2,000 characters of a state, message or dictionary, and 1,000 of
-  an argument. ``CallExit.reason``, ``CallExit.request`` and ``record.otpy_report`` hold the values
-  themselves. In a pickled log record, a value that cannot be pickled or takes more than 64 KiB is
-  replaced by its short form.
+  an argument. ``CallExit.reason`` and ``CallExit.request`` hold the values themselves.
 - If a log handler, a filter or the record factory raises, that line is lost and the error goes to
   stderr. A telemetry handler that raises is logged and detached.
 - Handlers run on the thread that logs. For green and async processes, supervisors and the network,

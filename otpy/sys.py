@@ -29,19 +29,31 @@ server is therefore paused too, and your call times out.
 
 ## Secrets
 
-otpy replaces secrets with ``***`` in its errors, logs and crash reports, and in what the commands
-and the observer show. It recognizes:
+otpy replaces secrets with ``***`` in its errors, log records, events and metrics, and in what the
+commands and the observer show. It recognizes:
 
 - passwords in URLs and connection strings, bearer tokens, and private keys in PEM format;
-- strings under a dict key, field, argument or URL parameter whose name ends in ``password``,
-  ``secret``, ``token``, ``cookie``, ``api_key`` or ``authorization``.
+- values under a dict key, field, argument or URL parameter whose name contains ``password``,
+  ``secret`` or ``private_key``;
+- strings under such a name that ends in ``token``, ``cookie``, ``api_key`` or ``authorization``;
+- the row that PostgreSQL quotes when a constraint is violated.
 
 For example, ``{"api_token": "abc123"}`` appears as ``{'api_token': '***'}``. The same string in a
 list or a tuple stays visible, because no name marks it as a secret. A field called ``token`` also
 stays visible if its value is a UUID or an int, not a string.
 
-otpy does not filter your own log calls. A log handler can also still find the original values, in a
-record's ``exc_info`` and ``otpy_report``.
+A crash report has the state, the mailbox and the process dictionary only if otpy's logger is
+enabled for ``DEBUG``. The same goes for a callback's invalid result, which is often the state;
+other texts show only its type. The last message is always in the report, and a supervisor may log
+a child's start argument unless the class has ``hide_state=True``.
+
+A record's ``otpy_report`` holds only scalars and redacted text, so a JSON formatter may copy it.
+In tests, the fixture ``capture_reports`` gives you the values themselves.
+
+otpy does not filter your own log calls, and a record's ``exc_info`` is the real exception. So a
+formatter or an error tracker that prints the exception itself shows any secret in its text, and
+can read the local variables of your functions, unless the class has ``hide_state=True``. It finds
+no variables in otpy's own frames.
 
 ## Configuring the log
 

@@ -14,6 +14,7 @@ Rules:
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from enum import Enum
 from math import inf
 from traceback import clear_frames, walk_tb
 from types import CoroutineType
@@ -67,6 +68,7 @@ from otpy.runtime.reports import (
     reason_of,
     shown_reason,
     stands_for_another,
+    unless_debug,
     with_report,
 )
 from otpy.runtime.scheduler import TimedOut
@@ -87,8 +89,9 @@ from otpy.terms.reasons import (
     is_shutdown,
     is_word,
 )
+from otpy.terms.secrets import HIDDEN_STATE
 from otpy.terms.signals import Signal
-from otpy.terms.texts import shown
+from otpy.terms.texts import is_bad_result, shown, shown_result
 from otpy.terms.values import is_tuple, type_of
 
 LOGS = {
@@ -96,6 +99,7 @@ LOGS = {
     "gen_statem_terminate": logger("otpy.gen_statem"),
 }
 NOW = object()
+ONLY_AT_DEBUG = "not shown; to see it, use --log-level debug, or set the logger 'otpy' to DEBUG"
 
 
 # The error report of a behaviour that does not end gracefully.
@@ -152,7 +156,7 @@ def _log_termination(
     loop: "BehaviourLoop", status: dict[str, Any], error: BaseException | None, item: Any
 ) -> None:
     """Log the end of a behaviour: its reason, last message and state, and the waiting caller."""
-    proc = loop.proc
+    proc, log = loop.proc, LOGS[loop.label]
     why, last = status["reason"], status["message"]
     client = _client(item)
     lines = [*_first_lines(loop, why, error, item), *lost_terms(proc, error)]
@@ -160,7 +164,14 @@ def _log_termination(
         by = f" (from {client!r})" if client is not None else ""
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
     own = {key: status[key] for key in loop.shown()}
-    lines += [f"{key.capitalize()}: {shown(value, MAX_TEXT)}" for key, value in own.items()]
+    left_out = unless_debug(log, *(key for key in own if not _is_harmless(loop, key, own[key])))
+    for key, value in own.items():
+        if key not in left_out:
+            lines.append(f"{key.capitalize()}: {shown(value, MAX_TEXT)}")
+        elif key == loop.secret:
+            lines.append(f"{key.capitalize()}: {ONLY_AT_DEBUG}")
+    if not left_out and is_bad_result(why):
+        lines.append(f"Returned: {shown(why[1], MAX_TEXT)}")
     casts = 0 if _has_supervisor_that_counts(loop) else count_casts(proc, has_crashed=True)
     if casts:
         lines.append(f"Mailbox: the process ends{dropped_text(casts, 'cast')}")
@@ -185,11 +196,17 @@ def _log_termination(
     }
     if casts:
         report["dropped_messages"] = casts
-    log = LOGS[loop.label]
-    if log.isEnabledFor(logging.DEBUG):
+    if not left_out:
         lines += details(report)
     info = (type(error), error, error.__traceback__) if error is not None else None
-    log.error("\n".join(lines), exc_info=info, extra=with_report(report))
+    log.error("\n".join(lines), exc_info=info, extra=with_report(report, left_out))
+
+
+def _is_harmless(loop: "BehaviourLoop", key: str, value: Any) -> bool:
+    """Return whether a field of ``loop.shown`` is free of user data."""
+    if key == loop.secret:
+        return value is HIDDEN_STATE or (value is None and loop.starter is not None)
+    return key == "state" and issubclass(type_of(value), (str, Enum))  # a state machine's
 
 
 def _has_supervisor_that_counts(loop: "BehaviourLoop") -> bool:
@@ -729,7 +746,7 @@ class BehaviourLoop:
     def unless_hidden(self, result: Any) -> Any:
         """Return a callback's result for an exit reason; only its type if it may hold a secret."""
         hides = self.module._otpy_hides_state and result is not None
-        return f"<hidden {type_of(result).__name__}>" if hides else result
+        return shown_result(result) if hides else result
 
     def crash(self, error: BaseException, item: Any) -> NoReturn:
         """End the process because a callback raised ``error``."""

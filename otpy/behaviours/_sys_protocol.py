@@ -22,7 +22,7 @@ from otpy.runtime.reports import reason_of
 from otpy.runtime.scheduler import TimedOut
 from otpy.terms.errors import ProcessExit
 from otpy.terms.messages import Timeout
-from otpy.terms.secrets import HIDDEN_STATE, redacted
+from otpy.terms.secrets import HIDDEN_STATE, redacted, up_to_nested_secret
 from otpy.terms.texts import text_of
 from otpy.terms.values import is_tuple, is_whole
 
@@ -124,7 +124,7 @@ class Debug:
 
     def line(self, event: tuple[Any, ...]) -> str:
         """Return an event as a line of output."""
-        return redacted(f"*DBG* {self.who} {event!r}")
+        return redacted(up_to_nested_secret(f"*DBG* {self.who} {event!r}"))
 
     def _print(self, event: tuple[Any, ...]) -> None:
         try:

@@ -85,7 +85,7 @@ class StageLoop(DrainingLoop):
         kind = type_of(result)
         if issubclass(kind, Ok):
             if kind not in ROLES:
-                bad = ("bad_return_value", result)
+                bad = ("bad_return_value", self.unless_hidden(result))
                 self.quit(bad, bad)
             self.role = ROLES[kind]
             if kind is Producer:

@@ -44,9 +44,9 @@ from otpy.runtime.traces import handled
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import NORMAL, is_word
-from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple, type_of
+from otpy.terms.reasons import NORMAL
+from otpy.terms.texts import is_bad_result, shown
+from otpy.terms.values import type_of
 
 CAST, INFO = types.Cast(), types.Info()
 
@@ -56,9 +56,6 @@ class TimeIsUp(msgspec.Struct, frozen=True):
 
     type: types.TimeoutType
     number: int
-
-
-BAD_RESULTS = ("bad_return_from_state_function", "bad_state_enter_return_from_state_function")
 
 
 def _accepts(is_task: bool, module: Any) -> bool:
@@ -136,7 +133,7 @@ class StatemLoop(BehaviourLoop):
 
     def _without_data(self, reason: Any) -> Any:
         """Return an exit reason, without an invalid result if that may hold hidden data."""
-        if is_tuple(reason) and len(reason) == 2 and is_word(reason[0], *BAD_RESULTS):
+        if is_bad_result(reason):
             return (reason[0], self.unless_hidden(reason[1]))
         return reason
 

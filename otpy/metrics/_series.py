@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from otpy._system.thread_locks import RLock
+from otpy.terms.secrets import redacted
 
 MAX_LABEL_VALUES = 100  # values of a label
 OTHER = "other"  # stands for all further values
@@ -53,6 +54,8 @@ class Series:
         key: list[str] = []
         for known, label in zip(self._values, labels, strict=True):
             value = UNKNOWN if label is None else label
+            if value not in known:
+                value = redacted(value)  # a name may be made of a URL or a request
             if value not in known:
                 if len(known) < MAX_LABEL_VALUES:
                     known.add(value)

@@ -9,7 +9,7 @@ from otpy.peer._fork_client import Ending
 from otpy.peer._sweeps import Survivor, survivors_text
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import called, facts, note_crash, shown_reason, with_report
+from otpy.runtime.reports import called, facts, note_crash, shown_reason, unless_debug, with_report
 from otpy.terms.reasons import Crash
 from otpy.terms.secrets import redacted
 
@@ -49,7 +49,7 @@ def report_crash(owner: Process, os_pid: int, crash: Crash, doing: str | None) -
         *filter(None, (doing, crash.traceback_text.rstrip())),
     ]
     report = {"label": "os_process_ended", **facts(owner), "os_pid": os_pid, "reason": crash}
-    LOG.error("\n".join(lines), extra=with_report(report))
+    LOG.error("\n".join(lines), extra=with_report(report, unless_debug(LOG)))
     note_crash(owner, crash, None, None)
 
 

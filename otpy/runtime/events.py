@@ -18,7 +18,7 @@ from otpy.runtime._current import ends_caller
 from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import uninterrupted
-from otpy.terms.plain import error_name, plain_data
+from otpy.terms.plain import error_name, plain_data, without_secrets
 
 Handler = Callable[[str, dict[str, Any]], None]
 Make = Callable[..., dict[str, Any]]
@@ -198,7 +198,8 @@ class Events:
     def _call_handlers(self, table: Table, event: str, data: dict[str, Any]) -> None:
         handlers = list(table.get(event, {}).items())
         if handlers:
-            self.handler_thread.call(lambda: self._call(table, handlers, event, data))
+            given = data if "." in event else without_secrets(data)  # users' events have a dot
+            self.handler_thread.call(lambda: self._call(table, handlers, event, given))
 
     @uninterrupted
     def _call(

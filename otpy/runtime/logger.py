@@ -11,13 +11,16 @@ crashes. otpy's loggers then only become *quiet*: they still log warnings and er
 
 import atexit
 import logging
+import re
 import sys
 import threading
 from collections.abc import Callable, Mapping
 from functools import cache
+from itertools import chain, repeat
 from typing import Any
 
 from otpy._system.forks import register_at_fork
+from otpy.runtime._bare_frames import without_own_locals
 from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.marks import uninterrupted
 from otpy.terms._advice import NOT_MAIN_THREAD, OWN_MAIN_THREAD
@@ -34,6 +37,7 @@ EXIT_TIMEOUT = 2.0  # seconds for which the program's exit waits for handlers
 LOCK_TIMEOUT = 0.2  # seconds for which it then waits for each handler's lock
 _NAMES: set[str] = set()  # the names of otpy's loggers
 PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of arguments logged unchanged
+CONVERSION = r"%[-+#\d.]*([a-z%])"  # the place of an argument in a message
 STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
@@ -62,27 +66,28 @@ def _is_plain(arg: Any) -> bool:
     return is_exactly(arg, PLAIN) or (type(arg) is str and len(arg) <= MAX_TEXT)
 
 
-def _logged(arg: Any) -> Any:
-    """Return an argument as its record keeps it."""
-    if not _is_plain(arg):
-        return Shown(arg)
-    return redacted(arg) if type(arg) is str else arg
+def _logged(message: str, args: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the arguments as their record keeps them: as the text shows them, and no further.
+
+    Error trackers send the ``repr`` of each argument, which may say more than its ``str``.
+    """
+    forms = [form for form in re.findall(CONVERSION, message) if form != "%"] if args else []
+    kept: list[Any] = []
+    for arg, form in zip(args, chain(forms, repeat("s")), strict=False):
+        if not _is_plain(arg):
+            kept.append(Shown(shown(arg) if form == "r" else text_of(arg)))
+        else:
+            kept.append(redacted(arg) if type(arg) is str else arg)
+    return tuple(kept)
 
 
-class Shown:
-    """The strings of a log argument, made when it is logged and not when handlers run."""
+class Shown(str):
+    """The text of a log argument, made when it is logged and not when handlers run."""
 
-    __slots__ = ("_repr", "_str")
-
-    def __init__(self, value: Any) -> None:
-        self._repr = shown(value)
-        self._str = text_of(value)
+    __slots__ = ()
 
     def __repr__(self) -> str:
-        return self._repr
-
-    def __str__(self) -> str:
-        return self._str
+        return str(self)
 
 
 def _with_advice(message: str, args: tuple[Any, ...]) -> str:
@@ -91,7 +96,7 @@ def _with_advice(message: str, args: tuple[Any, ...]) -> str:
     The logger adds the line, because the reports of processes, supervisors and cron all quote that
     error, and because the exception and the exit reason must stay as the program sees them.
     """
-    texts = [message, *(str(arg) for arg in args if isinstance(arg, (str, Shown)))]
+    texts = [message, *(arg for arg in args if isinstance(arg, str))]
     if any(NOT_MAIN_THREAD in text for text in texts):
         return f"{message}\n{OWN_MAIN_THREAD}"
     return message
@@ -185,9 +190,9 @@ class Logger:
         error: BaseException | None = exc_info[1] if is_tuple(exc_info) else exc_info or None
         if exc_info is True:
             error = sys.exc_info()[1]
-        info = None if error is None else (type(error), error, error.__traceback__)
+        info = None if error is None else (type(error), error, without_own_locals(error))
         logger = self._logger
-        args = tuple(map(_logged, args))
+        args = _logged(message, args)
         if not args:
             message = redacted(message)
         if level >= logging.WARNING:

@@ -259,4 +259,5 @@ def _data(one: _Open, now: float) -> dict[str, Any]:
     kind, subject = one.problem.key
     level = "error" if one.level >= logging.ERROR else "warning"
     seconds = now - one.since
+    subject = redacted(subject)
     return {"kind": kind, "subject": subject, "text": one.text, "level": level, "seconds": seconds}

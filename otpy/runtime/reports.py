@@ -1,11 +1,12 @@
 """Crash reports, as OTP prints them, through ``logging`` (logger ``otpy.process``).
 
-Each record carries its data in ``record.otpy_report``. At level debug the text of a report also
-shows the beginning of each item of that data. A process waits until its report is logged, so that
-links and monitors fire after it.
+Each record carries its data in ``record.otpy_report``. Only at level debug does a report show what
+a process holds: its state, its mailbox and its dictionary. A process waits until its report is
+logged, so that links and monitors fire after it.
 """
 
 import logging
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType, FunctionType, MethodType
@@ -13,7 +14,7 @@ from typing import Any
 
 from otpy.runtime._current import is_cancelled
 from otpy.runtime._ending.origins import terms_of
-from otpy.runtime.logger import LOG_THREAD, logger
+from otpy.runtime.logger import LOG_THREAD, Logger, logger
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.process_state import NO_LOOP, Process, behaviour_of
@@ -23,8 +24,9 @@ from otpy.terms._advice import ENDED_WITH_BLOCK
 from otpy.terms.errors import CallExit, ProcessExit
 from otpy.terms.names import Via
 from otpy.terms.pid import Pid
-from otpy.terms.plain import class_name, name_text, pid_text, reason_text, sendable
+from otpy.terms.plain import class_name, name_text, pid_text, plain, reason_text, sendable
 from otpy.terms.reasons import NORMAL, Crash
+from otpy.terms.secrets import LONGEST_SECRET, redacted_value
 from otpy.terms.texts import shown, text_of, unwound
 from otpy.terms.values import is_tuple, type_of
 
@@ -32,53 +34,61 @@ LOG = logger("otpy.process")
 MAX_NEIGHBOURS = 15  # as in OTP
 MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
 MAX_HEADLINE = 200  # characters of an exception's text in the first line of a report
-MAX_PICKLED_BYTES = 65_536  # bytes of a value that is pickled with its report
 MAX_EVENT_TEXT = 500  # characters of a string in a telemetry event
 # Seconds to wait before warning that children have ended with an ``attached`` block. There is no
 # warning if the node stops in that time.
 STOP_WAIT = 0.5
+DETAILS = ("messages", "dictionary", "neighbours")  # the ``facts`` that only level debug shows
 
 
 class Report(dict[str, Any]):
-    """The data of a report: ``record.otpy_report``.
+    """The data of a report, as scalars and redacted text: ``record.otpy_report``.
 
-    It can always be pickled, because some handlers send records to another process. A value that is
-    large or cannot be pickled is replaced by a short text there.
+    Formatters and error trackers copy every item of this dict. So the values themselves are in
+    ``originals``, which no copy or pickle has, and which only otpy and its test kit read.
     """
 
+    __slots__ = ("originals",)
+
+    def __init__(self, originals: dict[str, Any], left_out: Collection[str]) -> None:
+        super().__init__(
+            {key: _field(one) for key, one in originals.items() if key not in left_out}
+        )
+        self.originals = originals
+
     def __reduce__(self) -> tuple[Any, ...]:
-        return dict, ({key: _travelling(value) for key, value in self.items()},)
+        return dict, (dict(self),)
 
 
-class _Packing:
-    """A file for a pickle that raises ``OverflowError`` when it grows too large."""
-
-    def __init__(self) -> None:
-        self.data = bytearray()
-
-    def write(self, data: Any) -> None:
-        """Append a part of the pickle."""
-        self.data += data
-        if len(self.data) > MAX_PICKLED_BYTES:
-            raise OverflowError
-
-
-def _travelling(value: Any) -> Any:
-    """Return a value of a report as another process gets it."""
-    import pickle  # takes 3 ms; here somebody pickles a record
-
-    file = _Packing()
-    try:
-        pickle.Pickler(file, 4).dump(value)
-        pickle.loads(file.data)  # some exceptions can be pickled but not unpickled
-    except BaseException:  # noqa: BLE001 - pickling runs user code
-        return shown(value, MAX_TEXT)
-    return value
+def _field(value: Any) -> Any:
+    """Return a value of a report as a scalar that JSON has, or else as text."""
+    kind = type_of(value)
+    if kind is str:
+        return text_of(redacted_value(value[: MAX_TEXT + LONGEST_SECRET]), MAX_TEXT)
+    if value is None or kind in (bool, int, float):
+        return plain(value)
+    if issubclass(kind, BaseException):  # its repr may show more than its traceback does
+        return reason_text(value, MAX_TEXT)
+    return shown(value, MAX_TEXT)
 
 
-def with_report(report: dict[str, Any]) -> dict[str, Any]:
-    """Return the ``extra`` argument that attaches a report to a log record."""
-    return {"otpy_report": Report(report)}
+def with_report(report: dict[str, Any], left_out: Collection[str] = ()) -> dict[str, Any]:
+    """Return the ``extra`` argument that attaches a report to a log record.
+
+    Only the test kit gets the items in ``left_out``.
+    """
+    return {"otpy_report": Report(report, left_out)}
+
+
+def unless_debug(log: Logger, *keys: str) -> tuple[str, ...]:
+    """Return the items that the report of a process leaves out: ``DETAILS`` and ``keys``."""
+    return () if log.isEnabledFor(logging.DEBUG) else (*DETAILS, *keys)
+
+
+def originals_of(record: logging.LogRecord) -> dict[str, Any]:
+    """Return the values of a record's report. From another OS process, only their texts arrive."""
+    report: dict[str, Any] = getattr(record, "otpy_report", {})
+    return report.originals if isinstance(report, Report) else report
 
 
 class Reporting:
@@ -272,7 +282,7 @@ def facts(proc: Process) -> dict[str, Any]:
         found = {
             "pid": proc.pid,
             "registered_name": name_of(proc),
-            "initial_call": initial_call(proc),
+            "initial_call": first_function(proc),
             "ancestors": proc.ancestors,
             "message_queue_len": len(messages := queued(proc)),
             "messages": messages,
@@ -354,7 +364,7 @@ def report_crash(proc: Process, error: BaseException) -> None:
             LOG.error(
                 "\n".join(lines),
                 exc_info=(type(error), error, error.__traceback__),
-                extra=with_report(report),
+                extra=with_report(report, unless_debug(LOG)),
             )
         note_crash(proc, None, error, short_name(proc.fn))
 

@@ -49,7 +49,7 @@ from typing import Any
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import Crash, is_word, start_failure
 from otpy.terms.secrets import redacted
-from otpy.terms.texts import shown, text_of, unwound
+from otpy.terms.texts import shown, shown_result, text_of, unwound
 from otpy.terms.values import is_tuple, type_of
 
 
@@ -194,16 +194,16 @@ def _explained(reason: Any) -> str:
     if is_word(reason[0], "bad_return_from_state_function"):
         slip = ", so no case matches the event or a return is missing" if reason[1] is None else ""
         return (
-            f": a callback of the state machine returned {shown(reason[1]):.80}{slip}; expected "
-            "NextState, KeepState, KeepStateAndData, RepeatState or Stop"
+            f": a callback of the state machine returned {shown_result(reason[1])}{slip}; "
+            "expected NextState, KeepState, KeepStateAndData, RepeatState or Stop"
         )
     if not is_word(reason[0], "bad_return_value"):
         return ""
     if reason[1] is None:
         return ": handle_call returned None, so no case matches the request or a return is missing"
     return (
-        f": a callback of the server returned {shown(reason[1]):.80}, but handle_call must return "
-        "Reply(reply, state), NoReply or Stop, and the others NoReply(state), Stop or None"
+        f": a callback of the server returned {shown_result(reason[1])}, but handle_call must "
+        "return Reply(reply, state), NoReply or Stop, and the others NoReply(state), Stop or None"
     )
 
 

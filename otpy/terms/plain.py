@@ -10,8 +10,9 @@ from typing import Any
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import Crash
+from otpy.terms.secrets import HIDDEN, is_secret, redacted
 from otpy.terms.texts import shown, text_of, unwound
-from otpy.terms.values import is_list, is_mapping
+from otpy.terms.values import is_list, is_mapping, type_of
 
 MAX_TEXT = 500  # characters of a string
 MAX_ITEMS = 50  # items of a list or dict
@@ -69,7 +70,7 @@ def reason_text(reason: Any, most: int = MAX_TEXT) -> str:
     """Return the text of an exit reason: ``shutdown``, ``KeyError: 'sku'``."""
     reason, calls = unwound(reason)
     if type(reason) is str:
-        text = reason
+        text = text_of(reason, most)
     elif type(reason) is Crash:
         text = f"{reason.type}: {reason.message}" if reason.message else reason.type
     elif issubclass(type(reason), BaseException):
@@ -98,7 +99,8 @@ def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
     if kind is float:
         return value if math.isfinite(value) else str(value)
     if kind is str:
-        return sendable(value if len(value) <= most else f"{value[:most]}...")
+        # Half an address would not be recognized later, so a string is redacted before it is cut.
+        return sendable(value if len(value) <= most else f"{text_of(value, most)[:most]}...")
     if kind is Pid or kind is Ref:
         return pid_text(value)
     if kind is Crash:
@@ -122,7 +124,7 @@ def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
 def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str, Any], int]:
     """Return the plain form of an event's data, and about how many characters it has.
 
-    A ``reason`` is always a string, or None.
+    A ``reason`` is always a string, or None. Secrets are hidden.
     """
     found: dict[str, Any] = {}
     size = 0
@@ -143,7 +145,18 @@ def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str,
                 found[key] = sendable(shown(value, most))
                 length = len(found[key])
             size += length
-    return found, size
+    return without_secrets(found), size
+
+
+def without_secrets(value: Any) -> Any:
+    """Return a copy of a plain value, or of an event's data, with ``***`` in place of secrets."""
+    kind = type_of(value)
+    if kind is list:
+        return [without_secrets(item) for item in value]
+    if kind is dict:
+        pairs = value.items()
+        return {key: HIDDEN if is_secret(key, one) else without_secrets(one) for key, one in pairs}
+    return redacted(value) if kind is str else value
 
 
 def _size(value: Any) -> int:

@@ -7,7 +7,7 @@ exits with a ``Crash``.
 from typing import Any, Final, TypeGuard
 
 from otpy.terms.data_class import DataClass
-from otpy.terms.texts import late_traceback, shown, text_of, type_name
+from otpy.terms.texts import late_traceback, shown, shown_result, text_of, type_name
 from otpy.terms.values import is_tuple, same
 
 NORMAL: Final = "normal"
@@ -135,8 +135,8 @@ def start_failure(reason: Any) -> str | None:
     word, rest = reason[0], reason[1:]
     if len(rest) == 1 and is_word(word, "bad_return_value"):
         return (
-            f"init returned {shown(rest[0])}; expected Ok(state), IGNORE or Stop(reason); a "
-            "timeout= is seconds of at least 0, or None"
+            f"init returned {shown_result(rest[0])}; expected Ok(state), IGNORE or Stop(reason); "
+            "a timeout= is seconds of at least 0, or None"
         )
     if len(rest) == 1 and is_word(word, "not_importable", "not_sendable", "system_limit"):
         return text_of(rest[0], MAX_TEXT)
@@ -150,7 +150,8 @@ def start_failure(reason: Any) -> str | None:
             "fixture start_supervised, which stops its child after each test)"
         )
     if len(rest) == 1 and is_word(word, "bad_return_from_init"):
-        return f"init returned {shown(rest[0])}; expected Ok(state, data), IGNORE or Stop(reason)"
+        result = shown_result(rest[0])
+        return f"init returned {result}; expected Ok(state, data), IGNORE or Stop(reason)"
     if len(rest) == 1 and is_word(word, "bad_return") and is_tuple(rest[0]) and len(rest[0]) == 3:
         module, function, got = rest[0]
         if is_word(function, "init"):

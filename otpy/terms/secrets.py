@@ -27,12 +27,14 @@ SHORTEST_PIECE = 3  # characters of a piece of a secret that ``without`` looks f
 # A string without any of these has no secret, which is found out ten times as fast.
 _HINTS = (
     *(":/", "postgres", "pass", "pwd", "secret", "token", "cookie", "api", "access", "bearer"),
-    *("authorization", "private key", "user", "ledger", "url", "uri", "dsn", "conninfo", "direct"),
-    *("endpoint", "address", "server", "netloc"),
+    *("authorization", "private", "user", "ledger", "url", "uri", "dsn", "conninfo", "direct"),
+    *("endpoint", "address", "server", "netloc", "failing row"),
 )
 # The patterns are compiled on first use, by ``re``, because many programs never need them.
-_PASSWORD = r"(?:password|passwd|passphrase|pwd)"
-_SECRET = rf"(?:{_PASSWORD}|secret|token|cookie|(?:api|secret|access)[_-]?key|authorization)"
+_ANYWHERE = r"(?:password|secret|private[_-]?key)"  # the other words count only at a name's end
+_PASSWORD = rf"(?:{_ANYWHERE}[\w-]{{0,40}}+|passwd|passphrase|pwd)"
+_SECRET = rf"(?:{_PASSWORD}|token|cookie|(?:api|access)[_-]?key|authorization)"
+_NAMED = rf"""{_ANYWHERE}[\w-]{{0,40}}+(?:['"]: |=)"""
 _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server|netloc)"
 # No group has a possessive quantifier, because Python before 3.11.5 matches those wrongly.
 _QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*)(?P=quote)"""
@@ -49,7 +51,9 @@ _IN_PROSE = (
     rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
     rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?={_END})""",
     r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))+",
-    rf"(?i)(?P<kept>(?<!\S)--[a-z-]{{0,20}}{_SECRET}[= ])[^\s;]+",
+    rf"(?i)(?P<kept>(?<!\S)--[a-z_-]{{0,20}}{_SECRET}[= ])[^\s;]+",
+    # PostgreSQL quotes the whole row that violates a constraint.
+    r"(?s)(?P<kept>Failing row contains )\(.*?(?:\)(?=\.(?:[\s'\"\\.]|$))|$)",
     r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
 )
 # In a string that is one value, a secret may contain blanks and quotes.
@@ -74,7 +78,29 @@ def trimmed(text: str) -> str:
 
 def is_secret_name(name: str) -> bool:
     """Return whether a key or field with this name holds a secret, as ``db_password`` does."""
-    return re.search(rf"{_SECRET}$", name.lower()) is not None
+    return re.search(rf"{_ANYWHERE}|{_SECRET}$", name.lower()) is not None
+
+
+def is_secret(name: object, value: object) -> bool:
+    """Return whether the value of a key or field must be hidden as a whole.
+
+    Under a name such as ``token`` only a string is, because a fencing token is a number.
+    """
+    if type(name) is not str or value is None or type(value) is bool:
+        return False
+    if type(value) is str:
+        return bool(value) and is_secret_name(name)
+    return re.search(_ANYWHERE, name.lower()) is not None
+
+
+def names_unquoted_secret(text: str) -> bool:
+    """Return whether a ``repr`` has a secret that is no string, whose end ``redacted`` may miss."""
+    return re.search(rf"""{_NAMED}(?!b?['"]|none\b|true\b|false\b)""", text.lower()) is not None
+
+
+def up_to_nested_secret(text: str) -> str:
+    """Return an unknown kind of ``repr`` up to its first secret that is a list or the like."""
+    return re.sub(rf"(?is)({_NAMED})[\w.]{{0,80}}+[\[({{].*", rf"\1{HIDDEN}", text)
 
 
 def redacted(text: str) -> str:

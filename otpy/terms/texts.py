@@ -3,13 +3,15 @@
 ``repr`` and ``str`` may run user code. They may raise, and for a state with a million entries they
 take seconds and return megabytes. The functions here never raise, limit the size of the text, and
 read only the beginning of large values. The text of a small value is its ``repr``, without
-the secrets in it (``secrets.py``).
+the secrets in it (``secrets.py``) and without the result in an exit reason such as
+``("bad_return_value", result)``.
 """
 
 import collections
 import functools
 import gc
 import linecache
+import re
 import sys
 import traceback
 from array import array
@@ -29,7 +31,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from otpy.terms.secrets import LONGEST_SECRET, redacted, redacted_address, redacted_value
+from otpy.terms.secrets import (
+    HIDDEN,
+    LONGEST_SECRET,
+    is_secret,
+    names_unquoted_secret,
+    redacted,
+    redacted_address,
+    redacted_value,
+    up_to_nested_secret,
+)
 from otpy.terms.values import type_of
 
 # Relies on internals of CPython: what ``gc.get_referents`` returns, and that each instruction takes
@@ -44,6 +55,11 @@ SMALL_INT = 1 << 64  # smaller ints need no further check
 HIDDEN_LEVELS = 2  # levels of nested objects with a custom repr that are searched
 FAILED_START = "failed_to_start_child"  # begins a supervisor's reason that looks like a call
 UNSHOWN = "<a value that cannot be shown>"
+# These begin the exit reasons that hold the invalid result of a callback.
+BAD_RESULTS = (
+    *("bad_return_value", "bad_return_from_init", "bad_return_from_state_function"),
+    "bad_state_enter_return_from_state_function",
+)
 
 # Python adds advice or other lines to the text of these exceptions.
 _WITH_MORE_TEXT = (SyntaxError, NameError, AttributeError, ImportError, BaseExceptionGroup)
@@ -94,13 +110,31 @@ def _written(value: Any, most: int, redacting: bool) -> str:
         if not is_heavy(value):
             try:
                 text = _exact(repr(value))
-                if len(text) <= most:
+                if len(text) <= most and not (redacting and _has_hidden_parts(text)):
                     return text
             except BaseException:  # noqa: BLE001 - a repr may raise anything
                 pass
         return _Writer(most, redacting).of(value)
     except BaseException:  # noqa: BLE001 - a class may run user code anywhere
         return UNSHOWN
+
+
+def _has_hidden_parts(text: str) -> bool:
+    """Return whether a ``repr`` may show a part of its value that only ``_Writer`` can hide."""
+    return any(word in text for word in BAD_RESULTS) or names_unquoted_secret(text)
+
+
+def is_bad_result(reason: Any) -> bool:
+    """Return whether an exit reason is a pair whose second item is a callback's invalid result."""
+    is_pair = type_of(reason) is tuple and len(reason) == 2
+    return is_pair and type_of(reason[0]) is str and reason[0] in BAD_RESULTS
+
+
+def shown_result(result: Any) -> str:
+    """Return only the type of a callback's invalid result, because it is usually the state."""
+    if result is None or (type_of(result) is str and re.fullmatch(r"<hidden \w+>", result)):
+        return str(result)
+    return f"<hidden {_name_of(type_of(result))}>"
 
 
 def shown_address(value: object) -> str:
@@ -245,7 +279,7 @@ def _formatted(taken: traceback.TracebackException, most: int) -> str:
 def is_printable(error: BaseException, most: int = MAX_TRACEBACK) -> bool:
     """Return whether an exception and its causes print in about ``most`` characters at most."""
     try:
-        for one in _chain(error):
+        for one in chain_of(error):
             if not _is_plain(one) and is_heavy(one):
                 return False
             most -= len(_exact(str(one)))
@@ -260,13 +294,13 @@ def is_printable(error: BaseException, most: int = MAX_TRACEBACK) -> bool:
 def shows_secret(error: BaseException) -> bool:
     """Return whether the text of a printable exception, or of one of its causes, has a secret."""
     try:
-        texts = [text for one in _chain(error) for text in (one, *getattr(one, "__notes__", ()))]
+        texts = [text for one in chain_of(error) for text in (one, *getattr(one, "__notes__", ()))]
         return any(redacted(text) != text for text in map(str, texts))
     except BaseException:  # noqa: BLE001 - user code may raise anything
         return True
 
 
-def _chain(error: BaseException) -> Iterator[Any]:
+def chain_of(error: BaseException) -> Iterator[Any]:
     """Yield an exception, its causes and contexts, and the members of groups."""
     waiting: list[Any] = [error]
     seen: set[int] = set()
@@ -424,6 +458,8 @@ class _Writer:
 
     def _of(self, value: Any, kind: Any) -> str:
         own = kind.__repr__
+        if self.redacting and is_bad_result(value):
+            return self._spent(f"({value[0]!r}, {shown_result(value[1])})")
         if own is str.__repr__ or own is bytes.__repr__:
             return self._text(value, kind)
         if own is int.__repr__ and int.bit_length(value) > 10_000:
@@ -440,14 +476,20 @@ class _Writer:
         if own is BaseException.__repr__:
             return self._items(value.args, f"{_name_of(kind)}(", ")")
         if not is_heavy(value):
-            text = _exact(repr(value))
-            return self._spent(_cut(text, max(self.left, 40)))
+            return self._own_repr(_exact(repr(value)))
         names: Any = getattr(value, "__dict__", None)
         if type_of(names) is dict and names:
             return (
                 f"<{type_name(value)}: {self._object('', tuple(islice(names, 100)), value)[1:-1]}>"
             )
         return self._spent(f"<{type_name(value)}, too large to be shown>")
+
+    def _own_repr(self, text: str) -> str:
+        room = max(self.left, 40)
+        start = text[: room + LONGEST_SECRET]
+        if self.redacting and (safe := up_to_nested_secret(start)) != start:
+            text = safe
+        return self._spent(_cut(text, room))
 
     def _spent(self, text: str) -> str:
         self.left -= len(text)
@@ -467,10 +509,13 @@ class _Writer:
         return self._spent(text)
 
     def _object(self, name: str, fields: Iterable[str], value: Any) -> str:
-        parts = (
-            lambda field=field: f"{field}={self.of(getattr(value, field))}" for field in fields
-        )
+        parts = (lambda key=key: f"{key}={self._under(key, getattr(value, key))}" for key in fields)
         return f"{name}({self._joined(parts, None)})"
+
+    def _under(self, name: Any, value: Any) -> str:
+        """Return the text for the value of a field or a key."""
+        is_hidden = self.redacting and is_secret(name, value)
+        return self._spent(repr(HIDDEN)) if is_hidden else self.of(value)
 
     def _items(self, value: Any, begin: str, end: str) -> str:
         base = next(base for base in _SIZED if isinstance(value, base))
@@ -483,7 +528,10 @@ class _Writer:
 
     def _dict(self, value: Any, kind: Any, own: Any) -> str:
         base: Any = dict  # the methods of a subclass may be user code
-        parts = (lambda pair=pair: ": ".join(map(self.of, pair)) for pair in base.items(value))
+        parts = (
+            lambda pair=pair: f"{self.of(pair[0])}: {self._under(*pair)}"
+            for pair in base.items(value)
+        )
         text = "{" + self._joined(parts, base.__len__(value)) + "}"
         return text if own is base.__repr__ else f"{_name_of(kind)}({text})"
 

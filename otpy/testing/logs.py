@@ -42,11 +42,15 @@ class Reports(logging.Handler):
 
     @property
     def reports(self) -> list[dict[str, Any]]:
-        """The structured reports. One-time warnings are only in ``records`` and ``texts``."""
+        """The structured reports, with the values themselves and with the state at any level.
+
+        One-time warnings are only in ``records`` and ``texts``.
+        """
         # Every run of pytest imports this module, and most of them need no runtime.
         from otpy.runtime._mistakes import has_process_report
+        from otpy.runtime.reports import originals_of
 
-        return [vars(one)["otpy_report"] for one in self.records if has_process_report(one)]
+        return [originals_of(one) for one in self.records if has_process_report(one)]
 
     def labelled(self, label: str) -> list[dict[str, Any]]:
         """Return the reports of one kind: "gen_server_terminate", "child_terminated" ..."""

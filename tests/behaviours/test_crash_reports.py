@@ -148,8 +148,9 @@ def test_the_supervisor_says_what_happens_next(sim, caplog, options, flags, outc
         "ConnectionResetError: the peer has gone"
     )
     report = caplog.records[1].otpy_report
-    assert (report["label"], report["pid"], report["child"]) == ("child_terminated", pid, Reader)
-    assert report["start"] == f"{__name__}.Reader.start_link(None)"
+    assert (report["label"], report["pid"]) == ("child_terminated", repr(pid))
+    assert report["child"] == repr(Reader)
+    assert "start" not in report  # the text lacks it too
 
 
 def test_a_dynamic_supervisor_says_it_too(sim, caplog):
@@ -159,7 +160,7 @@ def test_a_dynamic_supervisor_says_it_too(sim, caplog):
     sim.let_pass(0.1)
     [record] = errors(caplog, "otpy.supervisor")
     assert "of Supervisor 'jobs' terminated, and restarts now: Conn" in record.getMessage()
-    assert record.otpy_report["pid"] == pid
+    assert record.otpy_report["pid"] == repr(pid)
 
 
 def test_a_tick_that_returns_its_state_is_told_both_ways_to_change_it(sim, caplog):

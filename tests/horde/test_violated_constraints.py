@@ -258,3 +258,14 @@ def test_the_first_line_about_another_error_says_what_store_refused_costs(shop, 
     line = errors(caplog)[0].splitlines()[0]
     assert "raise otpy.StoreRefused" in line
     assert "loses all changes that are not saved yet" in line
+
+
+def test_the_log_lacks_the_row_that_postgresql_quotes(shop, caplog):
+    detail = "DETAIL:  Failing row contains (ann (VIP), 4111111111111111,\n-1)."
+    ERRORS[BAD] = TooLong(f'new row violates check constraint "positive"\n{detail}')
+    s = shop(Order, hosts="a")
+    s.outcome(s.begin(A, BAD))
+    assert losses(caplog)
+    assert '"positive"' in caplog.text
+    assert "Failing row contains ***" in caplog.text
+    assert "4111" not in caplog.text

@@ -30,6 +30,7 @@ from otpy import (
 )
 from otpy.inspection.tree import tree
 from otpy.peer import _commands
+from otpy.runtime.reports import originals_of
 from otpy.testing import Simulation, eventually
 from tests.helpers import programs
 from tests.helpers.os_processes import runs
@@ -227,7 +228,7 @@ def test_a_crash_names_the_program_and_hides_the_environment(node, caplog, args,
     eventually(lambda: "restarts in" in caplog.text)
     supervisor.stop(top)
     first, second, *_ = [one for one in caplog.records if one.levelno >= logging.WARNING]
-    reason = first.otpy_report["reason"]
+    reason = originals_of(first)["reason"]
     assert reason.type == crash.type
     assert reason.message == first.getMessage()
     assert reason.message.startswith(crash.message)

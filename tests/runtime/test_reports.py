@@ -55,7 +55,7 @@ def test_a_report_holds_the_beginning_of_a_large_state(
         with pytest.raises(CallExit):
             gen_server.call(pid, "missing", 30.0)
         eventually(lambda: "KeyError" in log)
-    assert "{0: 'value 0', 1: 'value 1'" in log
+    assert ("{0: 'value 0', 1: 'value 1'" in log) == (level == logging.DEBUG)
     assert len(log.text) < 20_000
     report = capture_reports.labelled("gen_server_terminate")[0]
     assert len(report["state"]) == MANY  # who handles it in the same process has all of it
@@ -107,7 +107,7 @@ def test_the_start_of_a_child_names_its_own_class(node: Node) -> None:
 
 
 def test_the_reason_of_a_supervisor_is_no_failed_call() -> None:
-    reason = ("shutdown", ("failed_to_start_child", "cache", ("bad_return_value", 1)))
+    reason = ("shutdown", ("failed_to_start_child", "cache", ("no_stock", 1)))
     assert reason_text(reason) == repr(reason)
 
 
@@ -123,14 +123,9 @@ def test_a_report_can_be_sent_to_another_process(node: Node) -> None:
     finally:
         logging.getLogger("otpy").removeHandler(handler)
     record = sent.get(timeout=5)
-    assert record.otpy_report["state"]["lock"] is lock
     read = pickle.loads(pickle.dumps(record)).otpy_report
-    assert (read["label"], read["pid"], read["reason"].type) == (
-        "gen_server_terminate",
-        pid,
-        "KeyError",
-    )
-    assert read["state"] == repr({"lock": lock})
+    assert read == record.otpy_report
+    assert (read["label"], read["pid"]) == ("gen_server_terminate", repr(pid))
 
 
 def test_an_exception_with_a_text_of_many_megabytes() -> None:

@@ -32,6 +32,7 @@ from otpy.behaviours._singleton.standby import MUST_START
 from otpy.behaviours._start import await_end
 from otpy.behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
 from otpy.behaviours._supervision.expected_ends import has_written_backoff
+from otpy.behaviours._supervision.public_ids import public_id
 from otpy.behaviours._supervision.stop_limits import StopLimits, report_late
 from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours._supervision.unused_backoff import check_backoff
@@ -210,7 +211,8 @@ def _log(
         pid: Any = ("restarting", child.pid) if child.pid and child.restarting else child.pid
         name = function_name(child.id) if isinstance(child.id, type) else shown(child.id)
         lines = [f"Child {name} of Supervisor {_shown_name(me)} {what}", *more]
-        if more or level < logging.ERROR or LOG.isEnabledFor(logging.DEBUG):
+        shows_start = more or level < logging.ERROR or LOG.isEnabledFor(logging.DEBUG)
+        if shows_start:
             if pid is not None:
                 lines.append(f"Pid: {pid!r}")
             lines.append(f"Start Call: {start}")
@@ -235,7 +237,9 @@ def _log(
             "shutdown": shutdown,
             "type": spec.type,
         }
-        LOG.log(level, "\n".join(lines), extra=with_report(report))
+        LOG.log(
+            level, "\n".join(lines), extra=with_report(report, () if shows_start else ("start",))
+        )
 
 
 # Telemetry events of a supervisor about its children.
@@ -254,7 +258,7 @@ def about_child(me: Process, child: Child) -> dict[str, Any]:
 
 def _parts(me: Process, child: Child, pid: Pid | None) -> tuple[Any, Any, Modules, Pid | None]:
     """Return what names a child in an event: small values that do not change."""
-    id_ = child.id
+    id_ = public_id(me.node, child)
     return (
         name_of(me) or reports_as(me) or class_of(me),
         id_ if type(id_) is str or type(id_) is int or isinstance(id_, type) else plain(id_),

@@ -43,7 +43,7 @@ from otpy.terms.messages import NodeDown, NodeUp
 from otpy.terms.names import is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
-from otpy.terms.texts import shown, text_of
+from otpy.terms.texts import shown, shown_result, text_of
 from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple, plain_number
 
 S = TypeVar("S")
@@ -509,7 +509,7 @@ def checked_result(name: str, result: Any) -> tuple[Any, Any, Sequence[MachineEf
     """Return the state, the reply and the effects of a callback. Raises ``BadArgument``."""
     if not is_tuple(result) or len(result) not in (2, 3):
         raise BadArgument(
-            f"{name} returned {shown(result):.80}; expected (state, reply) or "
+            f"{name} returned {shown_result(result)}; expected (state, reply) or "
             "(state, reply, effects)"
         )
     return result[0], result[1], checked_effects(name, result[2] if len(result) == 3 else ())

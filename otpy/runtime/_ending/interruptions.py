@@ -37,6 +37,7 @@ from otpy.runtime.source_lines import OTPY
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit
 from otpy.terms.pid import Pid
+from otpy.terms.plain import reason_text
 from otpy.terms.reasons import SHUTDOWN
 
 if TYPE_CHECKING:
@@ -211,7 +212,9 @@ class Watched:
             self.node.interruptions.exits.cancel(pending)
             if not self.is_given_up:
                 self.log(HAS_RIVAL if pending.loops is None else IS_LATE)
-            self.node.events.emit("orphan_interrupted", pid=self.proc.pid, reason=pending.reason)
+            self.node.events.emit(
+                "orphan_interrupted", pid=self.proc.pid, reason=reason_text(pending.reason)
+            )
 
     def log(self, text: str) -> None:
         LOG.warning("The thread of process %s %s", self.name, text)

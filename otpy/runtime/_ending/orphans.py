@@ -35,6 +35,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.reports import name_of, shown_reason, with_report
 from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Pid
+from otpy.terms.plain import reason_text
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -204,7 +205,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             "process had ended",
             proc.name or repr(proc.pid),
         )
-        self._node.events.emit("orphan_interrupted", pid=proc.pid, reason=proc.reason)
+        self._node.events.emit("orphan_interrupted", pid=proc.pid, reason=reason_text(proc.reason))
 
     def _successors(self, proc: "ThreadProcess", case: _Case) -> dict[Any, Pid]:
         """Return the processes that have the orphan's names now, by name."""
@@ -249,7 +250,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             "".join(stack).rstrip(),
             extra=with_report(report),
         )
-        self._node.events.emit("orphan", **report)
+        self._node.events.emit("orphan", **{**report, "reason": reason_text(proc.reason)})
 
 
 def cpu_seconds(proc: "ThreadProcess") -> float | None:

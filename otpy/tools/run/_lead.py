@@ -97,7 +97,7 @@ class LeadProgram(Program):
         isolation.commands().prepare(node)
         child = supervisor.child_spec(
             (self.child, self.args),
-            id=chosen.name,  # the probes show it to anybody, so it must not contain the arguments
+            id=chosen.name,
             election=chosen,
             shutdown="infinity",  # the deadline of the stop is the only limit
             backoff=PAUSES,

@@ -6,7 +6,7 @@ from typing import Any
 from otpy.behaviours._supervision.stop_limits import shown_child
 from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
-from otpy.runtime.reports import first_function, name_of, shown_process, shown_reason
+from otpy.runtime.reports import first_function, name_of, originals_of, shown_process, shown_reason
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
 from otpy.terms.texts import shown, text_of, type_name
@@ -26,7 +26,7 @@ class Causes(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Read one report."""
-        report: dict[str, Any] = getattr(record, "otpy_report", {})
+        report = originals_of(record)
         label, reason = report.get("label"), report.get("reason")
         if label == "shutdown":
             self.gave_up = True

@@ -16,6 +16,7 @@ from otpy.inspection.overview import leads
 from otpy.runtime._watch.interrupt import frames_of
 from otpy.runtime.node import Node
 from otpy.runtime.problems import duration_text
+from otpy.terms.secrets import redacted
 from otpy.tools.look.text import clean
 from otpy.tools.run.log_formats import escaped
 from otpy.tools.run.pipe import Pipe
@@ -96,7 +97,7 @@ class Health:
         node = self.node
         assert node is not None
         others = len(router.nodes()) if (router := node.router) is not None else 0
-        led = sorted(leads(node))
+        led = sorted(map(redacted, leads(node)))
         more = ", ..." if len(led) > SHOWN_NAMES else ""
         listed = ", ".join(led[:SHOWN_NAMES]) or "nothing"
         status = f"{node.name}, {others} other nodes; leads: {listed}{more}"

@@ -12,8 +12,9 @@ from math import isfinite
 from typing import Any
 
 from otpy._system.dates import datetime
-from otpy.terms.secrets import HIDDEN, is_secret_name, redacted_value
-from otpy.terms.texts import shown, text_of, traceback_of
+from otpy.terms.secrets import HIDDEN, is_secret, redacted_value
+from otpy.terms.texts import text_of, traceback_of
+from otpy.terms.values import type_of
 
 TEXT_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 MAX_TEXT = 2_000  # characters of a value that is no JSON
@@ -61,7 +62,7 @@ class JsonFormatter(logging.Formatter):
             fields["stack_info"] = record.stack_info
         report: dict[str, Any] = getattr(record, "otpy_report", {})
         for key, value in report.items():
-            fields[key if key not in fields else f"report_{key}"] = _of_report(value)
+            fields[key if key not in fields else f"report_{key}"] = value
         extra = {key: value for key, value in vars(record).items() if key not in STANDARD}
         for key, value in _object(extra, MAX_LEVELS).items():
             fields[key if key not in fields else f"extra_{key}"] = value
@@ -76,30 +77,14 @@ def formatter_of(log_format: str) -> logging.Formatter:
     return JsonFormatter() if log_format == "json" else TextFormatter()
 
 
-def _is_scalar(value: Any) -> bool:
-    return type(value) in (str, int, float, bool, type(None))
-
-
-def _scalar(value: Any) -> Any:
-    if type(value) is str:
-        return redacted_value(value)
-    return str(value) if type(value) is float and not isfinite(value) else value
-
-
-def _of_report(value: Any) -> Any:
-    """Return a field of a report: a scalar, a list of scalars, or else a ``repr``."""
-    if _is_scalar(value):
-        return _scalar(value)
-    if type(value) in (list, tuple) and all(map(_is_scalar, value)):
-        return [_scalar(item) for item in value]
-    return shown(value, MAX_TEXT)
-
-
 def _of_extra(value: Any, levels: int) -> Any:
     """Return a value as JSON has it. What JSON does not know, such as a UUID, becomes its str."""
-    if _is_scalar(value):
-        return _scalar(value)
-    if levels and type(value) in (dict, list, tuple) and len(value) <= MAX_ITEMS:
+    kind = type_of(value)
+    if kind is str:
+        return redacted_value(value)
+    if kind in (int, bool, type(None)) or (kind is float and isfinite(value)):
+        return value
+    if levels and kind in (dict, list, tuple) and len(value) <= MAX_ITEMS:
         if hasattr(value, "items"):
             return _object(value, levels - 1)
         return [_of_extra(item, levels - 1) for item in value]
@@ -109,6 +94,6 @@ def _of_extra(value: Any, levels: int) -> Any:
 def _object(values: dict[Any, Any], levels: int) -> dict[str, Any]:
     named = {text_of(key, MAX_TEXT): value for key, value in list(values.items())}
     return {
-        key: HIDDEN if type(value) is str and is_secret_name(key) else _of_extra(value, levels)
+        key: HIDDEN if is_secret(key, value) else _of_extra(value, levels)
         for key, value in named.items()
     }

@@ -84,7 +84,7 @@ def test_gs_28_the_report_of_a_bad_return_names_the_callback_and_what_it_may_ret
             gen_server.cast(pid, lambda _: NoReply(continue_=oops))
     process.receive(Down, where=lambda down: down.ref == ref, timeout=5)
     (text,) = capture_reports.texts
-    assert "'oops'" in text
+    assert "('bad_return_value', <hidden str>)" in text
     assert f"{server.__qualname__}.{callback} may return {results}" in text
 
 

@@ -125,7 +125,7 @@ def test_statem_30_the_report_of_a_crash_tells_all(node: Node, capture_reports: 
     first_line = "Machine.handle_event raised RuntimeError: oops; State machine 'door' terminating"
     assert text.splitlines()[0].endswith(first_line)
     assert f"Last message (from {self_pid()!r})" in text
-    assert "State: 'a'\nData: 7" in text
+    assert "State: 'a'\nData: not shown" in text
     assert f"Client {self_pid()!r} is alive" in text
     assert report["label"] == "gen_statem_terminate"
     assert (report["state"], report["data"], report["client"]) == ("a", 7, self_pid())

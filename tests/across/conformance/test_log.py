@@ -50,7 +50,7 @@ def test_log_01_a_crash_in_a_call_names_message_state_and_client(
     first_line = "Server.handle_call raised RuntimeError: oops; GenServer 'Crasher' terminating"
     assert text.splitlines()[0].endswith(first_line)
     assert f"Last message (from {self_pid()!r})" in text
-    assert "State: {'s': 1}" in text
+    assert "State: not shown" in text  # as in Elixir, only the level debug shows it
     assert f"Client {self_pid()!r} is alive" in text
     assert capture_reports.reports[0]["registered_name"] == "Crasher"  # LOG-13
 
@@ -285,7 +285,7 @@ def test_log_16_reports_of_a_process_can_be_filtered_out(
 
     def wanted(record: logging.LogRecord) -> bool:
         report: dict[str, Any] = getattr(record, "otpy_report", {})
-        return report.get("pid") not in quiet
+        return report.get("pid") not in map(repr, quiet)
 
     def hushed(_: Any) -> Any:
         quiet.append(self_pid())

@@ -309,7 +309,7 @@ def test_gs_71_format_status_decides_what_is_shown(run: Runner, capture_reports:
         assert sys.get_state(pid) == "password"
         cast(pid, lambda s: Stop("weird", s))
         process.receive(Down, timeout=5)
-        assert "State: 'hidden state (terminate)'" in capture_reports.texts[0]
+        assert capture_reports.reports[0]["state"] == "hidden state (terminate)"
         assert "password" not in capture_reports.texts[0]
         capture_reports.records.clear()
         pid, _ = gen_server.start_monitor(GreenCareless if run.green else Careless, "password")
