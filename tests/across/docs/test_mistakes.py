@@ -14,7 +14,7 @@ from otpy import CallExit, GenServer, Ok, gen_server, horde, supervisor
 from otpy.testing import eventually
 from tests.across.docs.terminal import OtpyRun
 from tests.helpers.paths import DOCS
-from tests.helpers.programs import own_home
+from tests.helpers.programs import COOKIE, own_home
 
 SECTIONS = dict(re.findall(r"(?ms)^### (.+?)\n(.*?)(?=^##|\Z)", (DOCS / "mistakes.md").read_text()))
 USED = ("Cron", "Leader", "Reply", "Task", "election", "gen_server", "horde", "supervisor", "task")
@@ -144,6 +144,8 @@ def test_hosts_without_a_cluster_on_postgres(is_right, lines, postgres_url, tmp_
     (tmp_path / "jobs.py").write_text(JOBS)
     names = re.findall(r'export (\w+)="\$DATABASE_URL"', lines("form no cluster"))
     variables = dict.fromkeys(names, postgres_url)
+    if "OTPY_COOKIE" in lines("form no cluster"):
+        variables["OTPY_COOKIE"] = COOKIE
     with ExitStack() as started:
         hosts = []
         for name in "ab":
