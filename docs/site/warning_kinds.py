@@ -304,18 +304,6 @@ WARNINGS: dict[str, Kind] = {
             "started, you need not act."
         ),
     ),
-    "exposed_table": Kind(
-        loggers=("otpy.node",),
-        quote="so Supabase's public API may be able to read or change it",
-        cause=(
-            "The role `anon` or `authenticated` has rights on one of otpy's tables, so Supabase's "
-            "public API may be able to read or change it."
-        ),
-        remedy=(
-            "Make sure that otpy's own role does not depend on these rights. Then have the table's "
-            "owner run the `REVOKE` statement from the message."
-        ),
-    ),
     "recycled_worker": Kind(
         loggers=("otpy.wsgi",),
         quote="this worker serves nothing while its tree stops",

@@ -133,7 +133,7 @@ class TableListing:
         if self.mesh.inspects:
             self._other_schemas = self.table.other_schemas()
         else:
-            self.table.warn_if_exposed()
+            patiently(self.table.close_to_api, self._until)
         if not self.mesh.hidden:
             self._outwait_strangers()
         patiently(self._renew, self._until)

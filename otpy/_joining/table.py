@@ -57,6 +57,8 @@ def patiently(work: Callable[[], T], until: float) -> T:
     while True:
         try:
             return work()
+        except api_roles.ExposedTable as error:
+            raise NoDatabase(f"the cluster's database cannot be used: {error}") from None
         except StoreError as error:
             is_refused, why = isinstance(error, StoreRefused), str(error)
         if is_refused:
@@ -120,8 +122,8 @@ class NodeTable(ABC):
             self.dialer.connected(clocks.monotonic() + TIMEOUT)
         return self.dialer.local_address
 
-    def warn_if_exposed(self) -> None:  # noqa: B027 - only PostgreSQL has such roles
-        """Warn if the roles of a public API have rights on the table."""
+    def close_to_api(self) -> None:  # noqa: B027 - only PostgreSQL has such roles
+        """Revoke the rights of a public API's roles. Raises ``ExposedTable`` if that fails."""
 
     def other_schemas(self) -> list[str]:
         """Return the other schemas that are known to have a table ``otpy_nodes``.
@@ -193,8 +195,9 @@ class PostgresTable(NodeTable):
         self.database = postgres_driver.database_of(url)
         super().__init__(self.database, cluster, creates)
 
-    def warn_if_exposed(self) -> None:
-        api_roles.warn_if_exposed(self._ask, "otpy_nodes")
+    def close_to_api(self) -> None:
+        with without_node(self._state):
+            api_roles.close_tables(lambda sql: self._run(sql, {}), "otpy_nodes")
 
     def other_schemas(self) -> list[str]:
         try:

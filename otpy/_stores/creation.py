@@ -12,15 +12,11 @@ the stores take for placeholders.
 """
 
 import re
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Callable
 
-from otpy._stores.api_roles import API_ROLES, revoking
+from otpy._stores.api_roles import API_ROLES, Ask, revoking
 from otpy._stores.postgres import is_lasting, quoted
 from otpy.terms.errors import StoreError, StoreRefused
-
-# Runs statements as one transaction, and returns the rows of the last query among them.
-Ask = Callable[[Any], Sequence[Any]]
 
 # Begins the schema of a named cluster's ledger. No other program can have meant that ledger.
 CLUSTER_SCHEMA = "otpy_cluster_"

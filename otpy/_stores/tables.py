@@ -18,6 +18,7 @@ TABLES = {
     "otpy_keys": "the states and alarms of keys",
     "otpy_nodes": "the list of the cluster's nodes",
 }
+SEQUENCES = ("otpy_election_tokens",)
 
 
 def alembic_filter(name: str | None, type_: str, parent_names: object = None) -> bool:

@@ -18,7 +18,7 @@ from functools import partial
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
-from otpy._stores.api_roles import API_ROLES, owners_script, warn_if_exposed
+from otpy._stores.api_roles import API_ROLES, close_tables, owners_script
 from otpy._stores.creation import CLUSTER_SCHEMA, create_in_postgres, ensure_table
 from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY
@@ -168,7 +168,7 @@ class PostgresDatabase(Database):
         self._connections = database_of(url)
         self._ahead: float | None = None  # seconds from the monotonic clock to the server's
         self._checked_at = -INFINITE  # when the connection last told the time
-        self._is_checked = False  # whether what only deserves a warning has been looked at
+        self._is_checked = False  # whether the checks that are needed only once have passed
         self._heartbeat: _Heartbeat | None = None
         self._place: Place | None = None
         self._found_schema: str | None = None  # the schema to which the search path has led
@@ -222,7 +222,7 @@ class PostgresDatabase(Database):
         if not all(map(self._migrate, missing)):
             raise StoreRefused(NOT_MIGRATED.format(";\n".join(self.migration_scripts()[1:])))
         if not self._is_checked:
-            warn_if_exposed(self.read, *TABLES, *ADDED_TABLES)
+            close_tables(self._ask_in_schema, *TABLES, *ADDED_TABLES)
         self._is_checked = True
 
     @property
@@ -298,7 +298,10 @@ class PostgresDatabase(Database):
 
     def _ask_in_turn(self, sql: str) -> list[Row]:
         """Run statements in the ledger's schema and with its lock, and return the last rows."""
-        first = [_set_limit("statement_timeout", STATEMENT_TIMEOUT), TAKE_LOCK]
+        return self._ask_in_schema(f"{TAKE_LOCK}; {sql}")
+
+    def _ask_in_schema(self, sql: str) -> list[Row]:
+        first = [_set_limit("statement_timeout", STATEMENT_TIMEOUT)]
         if self.schema is not None:
             first.append(f"SET LOCAL search_path = {self._quoted_schema}")
         return self._ask_with_time("; ".join([*first, sql]).replace("%", "%%"))[-1]

@@ -173,18 +173,15 @@ refusal as "transaction read-write mode must be set before any query".
 
 ## Tables on Supabase
 
-On each table and sequence that it creates, otpy revokes the privileges of ``anon`` and
-``authenticated``, the roles of Supabase's public API. The SQL that otpy prints for an administrator
-to run does the same.
+When a node, an election, ``Cron`` or a horde first connects to PostgreSQL, otpy checks whether
+``anon`` or ``authenticated``, the roles of Supabase's public API, can use any of its tables or
+sequences in that schema. It revokes each grant that reaches them, including grants on columns, to
+``PUBLIC``, and to a role of which they are members. It never touches your own tables, or a table
+with row-level security. Commands such as ``otpy ls`` revoke nothing.
 
-otpy leaves existing tables alone, because your program may depend on their grants. Instead, each
-node warns once per table and gives you the remedy, such as
-``REVOKE ALL ON public.otpy_keys FROM anon, authenticated``.
-
-Before you run that statement, check whether the role in otpy's URL has access only through those
-two roles. If so, grant the role privileges of its own first. It will also need them on any of
-otpy's tables that another role creates later. Check for grants to ``PUBLIC`` yourself, because otpy
-neither revokes nor reports them.
+If a table stays open, for example because another role owns it, the start fails, and the error has
+the statements for an administrator. If the database is down at the start, otpy makes the check as
+soon as it connects, and reports a problem instead of using an open table.
 """
 
 from importlib import import_module

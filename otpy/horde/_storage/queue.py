@@ -15,13 +15,16 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, TypeVar
 
+from otpy._stores.api_roles import ExposedTable
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.lanes import BATCHES, Kind, Lane
+from otpy.horde._storage.sql import TIMEOUT
 from otpy.horde._storage.table import Table
 from otpy.horde._storage.workers import WorkersByDatabase
 from otpy.runtime._current import current
 from otpy.runtime.process_state import Process
 from otpy.runtime.threads import ThreadProcess
+from otpy.terms.errors import StoreError
 
 T = TypeVar("T")
 
@@ -39,6 +42,23 @@ class TableQueue:
         self.lanes = {kind: Lane(self.client, kind) for kind in BATCHES}
         # True from the save of a failed or stuck task until the horde next searches for such tasks.
         self.has_saved_trouble = False
+
+    def refuse_exposed_table(self) -> None:
+        """Wait for the node's first connection to the database. Raises only ``ExposedTable``.
+
+        A horde starts in an outage too, because each later connection makes the same check.
+        """
+        if not self.table.may_be_exposed or self.workers.has_begun:
+            return
+        job = Job(Table.connect)
+        try:
+            job.wait(partial(self.submit, "query", [job]), self.node.clock.now() + TIMEOUT)
+        except ExposedTable:
+            self.close()
+            raise
+        except StoreError:
+            pass  # the waker reports it
+        self.workers.has_begun = True
 
     def query(self, function: Callable[[Table], T]) -> T:
         """Call ``function(table)`` in a worker, and return the result. Raises ``StoreError``."""

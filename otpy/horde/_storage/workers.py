@@ -64,6 +64,7 @@ class Workers:
         self.ready: dict[Lane, None] = {}
         self.order = LaneOrder()
         self.answers = 0
+        self.has_begun = False  # True once a horde's start has waited for this database
         self.outage_log = OutageLog(node)
 
     # Methods for the hordes.
