@@ -142,7 +142,7 @@ def start_failure(reason: Any) -> str | None:
         return text_of(rest[0], MAX_TEXT)
     if len(rest) == 1 and is_word(word, "no_interpreter", "unreadable_row", "store_refused"):
         return text_of(rest[0], MAX_TEXT)
-    if len(rest) == 1 and is_word(word, "name_refused"):
+    if len(rest) == 1 and is_word(word, "name_refused", "election_refused"):
         return text_of(rest[0], MAX_TEXT)
     if len(rest) == 1 and is_word(word, "already_started"):
         return (

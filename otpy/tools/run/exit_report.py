@@ -60,9 +60,9 @@ def _innermost(child: Any, reason: Any) -> tuple[Any, Any]:
 
 
 def one_line(text: str) -> str:
-    """Return a text as one line, cut to ``MAX_TEXT`` characters."""
+    """Return a text as one line, cut to ``MAX_TEXT`` characters unless it has SQL to run."""
     text = " ".join(text.split())
-    return text if len(text) <= MAX_TEXT else f"{text[:MAX_TEXT]}..."
+    return text if len(text) <= MAX_TEXT or " run: " in text else f"{text[:MAX_TEXT]}..."
 
 
 def shown_error(error: BaseException) -> str:
