@@ -276,9 +276,9 @@ def otpy(folder, url, *words, code=0, is_cluster=False):
 
 def sql_of_failed_start(folder, url, target):
     is_cluster = target in ("nodes", "ticks")
-    done = otpy(folder, url, "run", f"shop:{target}", code=None, is_cluster=is_cluster)
+    done = otpy(folder, url, "run", f"shop:{target}", code=3, is_cluster=is_cluster)
     last_line = done.stderr.splitlines()[-1]
-    assert done.returncode and "did not start" in last_line
+    assert "did not start" in last_line
     return last_line.rpartition(" run:")[2]
 
 
