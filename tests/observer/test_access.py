@@ -155,7 +155,8 @@ def test_obs_02_a_form_of_another_site_cannot_act(observe, two):
     pid = two.call("a", shop.pid_of, "orders")
     order = f'{{"of":"{pid}"}}'
     assert one.request("/act/stop", "POST", order, Content_Type="text/plain").status == 415
-    assert one.request("/act/stop", "POST", "[1]", Content_Type="application/json").status == 400
+    for body in ("[1]", "[" * 9_999):
+        assert one.request("/act/stop", "POST", body, Content_Type="application/json").status == 400
     assert two.call("a", shop.pid_of, "orders") == pid
 
 
