@@ -102,6 +102,7 @@ from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime._ending.leftovers import note_threads_of_start
 from otpy.runtime._ending.term import has_lost_term
 from otpy.runtime.arguments import check_flag
+from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.defaults import AUTO_SHUTDOWN, MAX_RESTARTS, MAX_SECONDS
@@ -717,6 +718,7 @@ def start_child(supervisor: Dest, child: Any) -> Any:
 
 
 def _ask_of(supervisor: Dest, what: str, child_id: Any) -> Any:
+    check_depth(child_id, "id of the child")
     if not is_hashable(child_id):
         raise BadArgument(f"{what}: id {shown(child_id)}; expected a value that has a hash")
     return accepted(_ask(supervisor, what, child_id))

@@ -21,6 +21,7 @@ from msgspec.structs import asdict, astuple, force_setattr, replace
 
 from otpy.behaviours._machines.supervision import Restart
 from otpy.runtime._current import check_may_wait
+from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec
@@ -335,6 +336,7 @@ def keyed(spec: Any) -> ChildSpec:
         raise BadChildSpec(
             ("invalid_child_spec", spec), f"{shown(spec)} is not a child; expected a ChildSpec"
         )
+    check_depth(spec.id, "id of the child")
     if not is_hashable(spec.id):
         raise BadChildSpec(
             ("invalid_id", spec.id), f"id={shown(spec.id)}; expected a value that has a hash"

@@ -33,6 +33,7 @@ from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
 from otpy.runtime._current import check_may_wait, why_no_threads
 from otpy.runtime._default import borrowed_node
 from otpy.runtime.framework import JOINED
+from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
@@ -42,6 +43,8 @@ CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
 
 def _ask(cron: Any, ledger: Any, *request: Any) -> Any:
+    for argument in request:  # ``Cron`` would crash on it
+        check_depth(argument, "name")
     if ledger is None and JOINED.framework is not None and isinstance(cron, str):
         node = None if why_no_threads() else borrowed_node()
         is_down = node and node.owner and node.owner.outage

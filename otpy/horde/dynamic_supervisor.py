@@ -89,6 +89,7 @@ from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
 from otpy.runtime.signatures import signature
+from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
 from otpy.terms.errors import BadArgument, CallTimeout, ChildError, with_request
@@ -498,8 +499,10 @@ def start_child(
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
     timeout = check_timeout(timeout)
+    found, spec = _running(me.node, horde), _check_child(child)
+    check_depth(spec.id, "id of the child")
     try:
-        return add_child(_running(me.node, horde), _check_child(child), node, timeout)
+        return add_child(found, spec, node, timeout)
     except CallTimeout as error:
         error.add_note(
             "A child with this name may be failing, or waiting for newer code. "

@@ -38,6 +38,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From, behaviour_of
 from otpy.runtime.unreadable import RETRY_INTERVAL, Unread
+from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Down, GroupJoin, GroupLeave, NodeDown, NodeUp
 from otpy.terms.names import At
@@ -58,6 +59,7 @@ def key_of(group: Any) -> Key:
     """
     if type(group) in PLAIN:
         return group
+    check_depth(group, "group")
     if not is_hashable(group):
         raise BadArgument(f"group {shown(group):.80}; expected a value that has a hash")
     return (encode_key(group, "group"),)

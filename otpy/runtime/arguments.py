@@ -10,6 +10,7 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, TypeVar, cast
 
+from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import NODE_EXPECTED, is_node_name
 from otpy.terms.pid import Pid, Ref
@@ -112,6 +113,7 @@ def store_seconds(frozen: object, *names: str) -> None:
 
 def check_key(what: str, key: object) -> None:
     """Raise ``BadArgument`` unless ``key`` is hashable; ``what`` names the calling function."""
+    check_depth(key)
     if not is_hashable(key):
         raise BadArgument(f"{what}: key={shown(key)}; expected a value that has a hash")
 

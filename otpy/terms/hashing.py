@@ -11,6 +11,7 @@ from zlib import crc32
 
 import msgspec
 
+from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import local_key
 from otpy.terms.texts import shown
@@ -79,6 +80,7 @@ def _write(key: object, parts: list[bytes]) -> None:
 
 
 def _write_parts(key: object, parts: list[bytes]) -> None:
+    check_depth(key)
     if is_tuple(key):
         items: list[Any] = list(key)
         kind = b"t"

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeGuard
 import msgspec
 from msgspec.structs import force_setattr
 
+from otpy.terms._nesting import check_depth
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, NotAName
 from otpy.terms.pid import Pid
@@ -88,6 +89,7 @@ def _global_key(name: object) -> Any:
     if isinstance(name, type):
         return class_wire_name(name)
     if is_tuple(name):
+        check_depth(name, "name")
         return tuple(_global_key(part) for part in name)
     if isinstance(name, (int, bytes)) and not isinstance(name, bool):
         return name

@@ -16,6 +16,7 @@ from functools import partial
 from numbers import Number
 from typing import Any, cast
 
+from otpy.terms._nesting import check_depth
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid, Ref
@@ -122,6 +123,7 @@ def exact(key: Any) -> Any:
     kind: type[Any] = type(key)  # pyright: ignore[reportUnknownVariableType]
     if kind in PLAIN:
         return key
+    check_depth(key)
     if is_tuple(key):
         parts = tuple(map(exact, key))
         if any(type(part) is Exact for part in parts):

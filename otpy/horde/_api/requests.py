@@ -13,7 +13,14 @@ from otpy.horde._key.durable_loop import DurableLoop
 from otpy.horde._key.horde import Hordes, find
 from otpy.horde._key.loop import KeyLoop
 from otpy.horde._routing._machines.routes import Key
-from otpy.horde._routing.key_values import DELETED, KeyedChild, has_callbacks, identity, plain_child
+from otpy.horde._routing.key_values import (
+    DELETED,
+    KEY_TYPES,
+    KeyedChild,
+    has_callbacks,
+    identity,
+    plain_child,
+)
 from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
 from otpy.horde._routing.router import router
 from otpy.horde._routing.table_questions import ask_table
@@ -24,6 +31,7 @@ from otpy.horde._tasks.request_ids import Id, call_with_id
 from otpy.runtime._current import THREAD, current, current_for_blocking, current_or_none
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.process_state import Process
+from otpy.terms._nesting import check_depth
 from otpy.terms.errors import (
     BadArgument,
     CallExit,
@@ -191,8 +199,11 @@ def final_error(failure: CallExit, *arguments: Any) -> CallExit:
 def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
     """Return the process that a key had when this node last looked for it."""
     try:
+        if type(horde) is not str or type(child[1]) not in KEY_TYPES:
+            check_depth(horde, "name")
+            check_depth(child[1])
         return me.node.own(Targets).known.get((horde, child))
-    except TypeError:  # the key is unhashable; ``find_and_call`` raises a clearer error
+    except (TypeError, LookupError):  # this is no key; ``find_and_call`` raises a clearer error
         return None
 
 

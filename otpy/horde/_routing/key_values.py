@@ -12,6 +12,7 @@ from otpy.behaviours._server_loop import Loop
 from otpy.distribution.codec import DecodeError, encode_key
 from otpy.distribution.codec.naming import former_names, loaded
 from otpy.gen_server import GenServer
+from otpy.terms._nesting import check_depth
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Notice
@@ -126,6 +127,7 @@ def _plain_key(key: Any) -> Any:
     if kind in KEY_TYPES:
         return key
     if issubclass(kind, tuple):
+        check_depth(key)
         return tuple(map(_plain_key, key))
     if issubclass(kind, str):
         return str.__str__(key)  # ``str(key)`` could return an enum member's name, not its value
