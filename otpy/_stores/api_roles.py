@@ -58,8 +58,10 @@ CAST(CAST(NULLIF(grantor, relowner) AS regrole) AS text),
 grantee = 0 OR pg_has_role(grantee, 'USAGE')
 {GRANTS} AND oid IN (SELECT oid {OPEN}) ORDER BY 1, 3, 2"""
 # The statements that take away the rights for which there is no grant on the table: those of its
-# owner, and those of PostgreSQL's roles that may read or write all tables.
-FIND_OTHER_REMEDIES: Final = f"""WITH exposed AS (SELECT {NAME} AS name, relowner, api {OPEN})
+# owner, and those of PostgreSQL's roles that may read or write all tables. A horde forbids full
+# scans, which would make this query look so costly that the server compiles it.
+FIND_OTHER_REMEDIES: Final = f"""SET LOCAL enable_seqscan = on;
+WITH exposed AS (SELECT {NAME} AS name, relowner, api {OPEN})
 SELECT concat('ALTER TABLE ', name, ' OWNER TO ', quote_ident(current_user), ';')
 FROM exposed WHERE relowner = api
 UNION SELECT concat('REVOKE ', CAST(roleid AS regrole), ' FROM ', CAST(api AS regrole), ';')

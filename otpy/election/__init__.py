@@ -180,8 +180,9 @@ sequences in that schema. It revokes each grant that reaches them, including gra
 with row-level security. Commands such as ``otpy ls`` revoke nothing.
 
 If a table stays open, for example because another role owns it, the start fails, and the error has
-the statements for an administrator. If the database is down at the start, otpy makes the check as
-soon as it connects, and reports a problem instead of using an open table.
+the statements for an administrator. A horde's start therefore waits a few seconds at most for its
+first connection. If the database is down at the start, otpy makes the check as soon as it connects,
+and reports a problem instead of using an open table.
 """
 
 from importlib import import_module
