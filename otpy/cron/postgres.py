@@ -210,7 +210,8 @@ class PostgresDatabase(Database):
             values = (self.qualified("otpy_cron_slot"), *chain.from_iterable(wanted))
             ((self._found_schema, *granted),) = made.rows(f"SELECT {SCHEMA_OF}, {rights}", *values)
             if not all(granted):
-                raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant}")
+                added = compress(ADDED_TABLES, self._has(made, *ADDED_TABLES))
+                raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant(*added)}")
             check_format(stored_format(made))
             missing = [table for table in ADDED_TABLES if not self._may_use(made, table)]
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
@@ -335,12 +336,12 @@ class PostgresDatabase(Database):
                         f"{error}. Cron needs transactions: give PgBouncer pool_mode = transaction"
                     ) from cause
 
-    @property
-    def _grant(self) -> str:
+    def _grant(self, *added_tables: str) -> str:
+        grant = GRANT_ON.format(", ".join(TABLES + added_tables), "...")
         usage = (
             "" if self.schema is None else f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO ...; "
         )
-        return f"The owner of the tables must run: {usage}{self.qualified(GRANT)};"
+        return f"The owner of the tables must run: {usage}{self.qualified(grant)};"
 
     # Transactions.
 
@@ -404,7 +405,7 @@ class PostgresDatabase(Database):
             return StoreError(self._connections.failed(NO_PRIMARY if state else why))
         self._connections.close()
         if state == NO_RIGHT:
-            return StoreRefused(f"PostgreSQL: {why}. {self._grant}")
+            return StoreRefused(f"PostgreSQL: {why}. {self._grant()}")
         if state == LOCK_NOT_AVAILABLE:
             values = {"lock": LOCK_NUMBER, "seconds": IDLE_TIMEOUT}
             with suppress(StoreError):  # the role may lack the right

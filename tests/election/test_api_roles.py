@@ -296,8 +296,16 @@ def test_the_last_line_of_a_failed_start_has_the_whole_script(db, tmp_path, targ
     (use_ledger if target == "cron" else use_election)(db.url("member"))
 
 
+def test_one_grant_lets_a_role_use_the_whole_ledger(db):
+    use_ledger(db.url())
+    with pytest.raises(StoreRefused, match="lacks a right") as refused:
+        use_ledger(db.url("member"))
+    db.psql(str(refused.value).partition(" run:")[2].replace("...", "member"))
+    use_ledger(db.url("member"))
+
+
 def test_commands_that_only_look_revoke_nothing(old, tmp_path):
-    otpy(tmp_path, old.url(), "ls", code=None, is_cluster=True)
+    assert "no running node" in otpy(tmp_path, old.url(), "ls", code=3, is_cluster=True).stderr
     otpy(tmp_path, old.url(), "cron", "list", "shop:cron")
     assert old.exposed() == RELATIONS
 
