@@ -29,6 +29,7 @@ from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import redacted
+from otpy.terms.texts import room_for
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -111,7 +112,8 @@ class Problem:
         The problem is neither logged nor shown before it has lasted ``after`` seconds. If this call
         logs it, the record has the traceback of ``exc_info``.
         """
-        self.node.problems.report(self, sendable(redacted(text)[:MAX_TEXT]), level, after, exc_info)
+        text = redacted(text)[: room_for(text, MAX_TEXT)]
+        self.node.problems.report(self, sendable(text), level, after, exc_info)
 
     def clear(self, text: str | None = None) -> None:
         """End the problem, if there is one, and log the recovery with ``text``."""

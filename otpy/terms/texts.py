@@ -48,6 +48,8 @@ from otpy.terms.values import type_of
 # Check with tests/runtime/test_reports.py.
 
 MAX_TEXT = 1_000  # characters of a value in an error or a log line
+MAX_WITH_SQL = 10_000  # characters of an error that has statements for an administrator
+SQL_TO_RUN = re.compile(r" run:\s+(ALTER|CREATE|DO|GRANT|REVOKE|SET) ")
 MAX_TRACEBACK = 100_000  # characters of a traceback
 HEAVY_REPR = 20_000  # objects in a value, or bits of an int, above which its repr is not called
 MAX_LEVELS = 6  # levels of nested containers that are shown
@@ -159,9 +161,16 @@ def text_of(value: Any, most: int = MAX_TEXT) -> str:
             return shown(args[0] if len(args) == 1 else value, most)
         else:
             text = str(value)
-        return _cut(_exact(text), most)
+        text = _exact(text)
+        return _cut(text, room_for(text, most))
     except BaseException as error:  # noqa: BLE001 - user code may raise anything
         return f"<{_name_of(kind)} whose text cannot be had: {_name_of(type(error))}>"
+
+
+def room_for(text: str, most: int) -> int:
+    """Return where to cut a text: at ``most``, unless that would spoil SQL that must be run."""
+    has_sql = len(text) > most and SQL_TO_RUN.search(text, 0, MAX_WITH_SQL)
+    return max(most, MAX_WITH_SQL) if has_sql else most
 
 
 def unwound(reason: Any) -> tuple[Any, str]:

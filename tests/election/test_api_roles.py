@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from otpy import GenServer, Postgres, horde
+from otpy import GenServer, Postgres, StartError, horde
 from otpy._joining.table import PostgresTable
 from otpy._stores.api_roles import ExposedTable
 from otpy._stores.tables import SEQUENCES, TABLES
@@ -294,6 +294,13 @@ def test_the_last_line_of_a_failed_start_has_the_whole_script(db, tmp_path, targ
     db.sql("GRANT ALL ON otpy_nodes TO member")
     db.psql(sql_of_failed_start(tmp_path, db.url("member"), target).replace("...", "member"))
     (use_ledger if target == "cron" else use_election)(db.url("member"))
+
+
+def test_the_error_of_a_failed_start_has_the_whole_script(old, start_supervised):
+    with pytest.raises(StartError) as refused:
+        start_supervised(horde.child_spec(name="shop", store=old.url("member")))
+    old.psql(str(refused.value).partition(" run:")[2].rpartition(";")[0])
+    assert not old.exposed()
 
 
 def test_one_grant_lets_a_role_use_the_whole_ledger(db):

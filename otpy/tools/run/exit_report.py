@@ -9,7 +9,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.reports import first_function, name_of, originals_of, shown_process, shown_reason
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
-from otpy.terms.texts import shown, text_of, type_name
+from otpy.terms.texts import room_for, shown, text_of, type_name
 
 MAX_TEXT = 500  # characters of a reason
 SHOWN_PROCESSES = 10  # processes that are named
@@ -62,7 +62,8 @@ def _innermost(child: Any, reason: Any) -> tuple[Any, Any]:
 def one_line(text: str) -> str:
     """Return a text as one line, cut to ``MAX_TEXT`` characters unless it has SQL to run."""
     text = " ".join(text.split())
-    return text if len(text) <= MAX_TEXT or " run: " in text else f"{text[:MAX_TEXT]}..."
+    most = room_for(text, MAX_TEXT)
+    return text if len(text) <= most else f"{text[:most]}..."
 
 
 def shown_error(error: BaseException) -> str:
