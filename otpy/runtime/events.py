@@ -141,7 +141,9 @@ class EventHistory:
             wanted = self._of.values() if event is None else [self._of.get(event, deque())]
             found = list(kept for of_one in wanted for kept in of_one if kept.number > number)
         built = [kept.built() if isinstance(kept, LateEvent) else kept for kept in found]
-        return sorted(built, key=lambda kept: kept.number)
+        # Secrets are hidden only now, because most events are never read.
+        safe = [kept._replace(data=without_secrets(kept.data)) for kept in built]
+        return sorted(safe, key=lambda kept: kept.number)
 
 
 class Events:

@@ -124,7 +124,7 @@ def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
 def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str, Any], int]:
     """Return the plain form of an event's data, and about how many characters it has.
 
-    A ``reason`` is always a string, or None. Secrets are hidden.
+    A ``reason`` is always a string, or None.
     """
     found: dict[str, Any] = {}
     size = 0
@@ -145,7 +145,7 @@ def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str,
                 found[key] = sendable(shown(value, most))
                 length = len(found[key])
             size += length
-    return without_secrets(found), size
+    return found, size
 
 
 def without_secrets(value: Any) -> Any:

@@ -3,6 +3,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 
@@ -135,13 +136,19 @@ def test_roles_that_start_together_get_one_table(place, table, first):
         with suppress(StoreRefused):
             USERS[table](place.url(role))
 
-    waiting = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
+    def waits(role):
+        """An election waits for a lock only briefly, and tries again after a pause."""
+        return place.sql(
+            "SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' "
+            f"AND NOT granted AND datname = '{place.name}' AND usename = '{role}'"
+        )
+
+    starts = []
     with ThreadPoolExecutor() as pool, psycopg.connect(place.url()) as holder:
         holder.execute(LOCK)
-        starts = [pool.submit(start, getattr(place, first, first))]
-        until(lambda: len(place.sql(waiting)) == 1)
-        starts.append(pool.submit(start, place.new))
-        until(lambda: len(place.sql(waiting)) == 2)
+        for role in (getattr(place, first, first), place.new):
+            starts.append(pool.submit(start, role))
+            until(partial(waits, role))
     for one in starts:
         one.result()
     assert len(place.schemas(table)) == 1

@@ -19,7 +19,7 @@ from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 from otpy.terms.reasons import SHUTDOWN
-from otpy.terms.texts import shown
+from otpy.terms.texts import SMALL_INT, shown
 from otpy.terms.values import is_tuple, type_of
 
 KeyedChild = tuple[type[GenServer[Any]], Any]
@@ -148,7 +148,9 @@ def _plain_key(key: Any) -> Any:
 
 def key_text(key: Any) -> str:
     """Return a key in the form in which the command-line tools show it."""
-    return key if type(key) is str and key else str(key) if type(key) is UUID else shown(key)
+    if type(key) is UUID or (type(key) is int and abs(key) < SMALL_INT):
+        return str(key)
+    return key if type(key) is str and key else shown(key)
 
 
 def described(horde: str, child: KeyedChild) -> str:
