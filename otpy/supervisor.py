@@ -80,6 +80,7 @@ from otpy.behaviours._supervision.children import (
     ended_badly,
     note_end,
     note_failed_restart,
+    note_sibling,
     note_stopped,
     note_surrender,
     progress,
@@ -389,6 +390,7 @@ class Driver(InternalServer[Restarts]):
                     with current().node.deadline.restarting(process.self_pid()):
                         _stop(child, dropped)
                     state.stopped(child)
+                    note_sibling(child, cause, state.strategy)
                 case StartChild(child):
                     ok, value = _start(child, start_or_stand_by)
                     if ok:

@@ -241,7 +241,7 @@ class Problems:
         seconds = self._node.clock.now() - one.since
         one.problem.log.info("%s (after %s)", text, duration_text(seconds))
         data = {"kind": kind, "subject": subject, "reason": reason, "seconds": seconds}
-        self._node.events.emit("problem_ended", **data)
+        self._node.events.emit("problem_ended", **data, text=sendable(redacted(text)[:MAX_TEXT]))
 
     def _arm(self, now: float) -> None:
         node = self._node

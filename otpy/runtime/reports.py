@@ -35,6 +35,7 @@ MAX_NEIGHBOURS = 15  # as in OTP
 MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
 MAX_HEADLINE = 200  # characters of an exception's text in the first line of a report
 MAX_EVENT_TEXT = 500  # characters of a string in a telemetry event
+MAX_CAUSES = 3  # chained exceptions in a telemetry event
 # Seconds to wait before warning that children have ended with an ``attached`` block. There is no
 # warning if the node stops in that time.
 STOP_WAIT = 0.5
@@ -391,7 +392,17 @@ def note_crash(
         cause, text, steps = type(error), text_of(error, MAX_EVENT_TEXT), steps_of(error)
     last = None if message is None else shown(message, MAX_EVENT_TEXT)
     parts = proc.pid, name_of(proc), callback, cause, text, last, steps, class_of(proc)
-    proc.node.events.emit_late("process_crashed", _about_crash, parts)
+    proc.node.events.emit_late("process_crashed", _about_crash, (*parts, _causes(error)))
+
+
+def _causes(error: BaseException | None) -> list[str]:
+    """Return a line for each exception that a traceback would print before this one."""
+    lines: list[str] = []
+    while error is not None and len(lines) < MAX_CAUSES:
+        error = error.__cause__ if error.__suppress_context__ else error.__context__
+        if error is not None:
+            lines.append(f"{class_name(type(error))}: {headline(text_of(error, MAX_EVENT_TEXT))}")
+    return lines
 
 
 def _about_crash(
@@ -403,6 +414,7 @@ def _about_crash(
     message: str | None,
     steps: Steps | None,
     kind: type | None,
+    causes: list[str],
 ) -> dict[str, Any]:
     """Return the data of a ``process_crashed`` event."""
     return {
@@ -411,6 +423,7 @@ def _about_crash(
         "callback": callback,
         "error": class_name(cause),
         "text": sendable(text),
+        "causes": [sendable(line) for line in causes],
         "message": None if message is None else sendable(message),
         "stack": [] if steps is None else places(steps),
         "class": None if kind is None else _label(kind),

@@ -11,6 +11,7 @@ from otpy import (
     CallTimeout,
     GenServer,
     GenStage,
+    Global,
     Node,
     Ok,
     PubSub,
@@ -283,6 +284,29 @@ def test_tel_01_the_event_of_two_holders():
     assert (data["name"], data["resolver"]) == ("prices", "default")
     assert {data["kept"].partition("@")[0], data["lost"].partition("@")[0]} == {"a", "b"}
     sim.close()
+
+
+class Standby(GenServer, green=True):
+    @classmethod
+    def start_link(cls, name):
+        return gen_server.start_link(cls, None, name=Global(name))
+
+
+@emits("name_taken_over")
+def test_the_event_of_a_takeover():
+    sim = ClusterSimulation(1, ["a@sim"])
+    seen = Seen(*sim.nodes.values())
+    sim.call("a@sim", hold)
+    sim.call("a@sim", stand_by_and_kill_the_holder)
+    sim.wait(lambda: "name_taken_over" in seen)
+    (data,) = seen.check("name_taken_over")
+    assert data["name"] == "prices"
+    sim.close()
+
+
+def stand_by_and_kill_the_holder():
+    process.unlink(supervisor.start_link([(Standby, "prices")]))
+    process.exit(global_.whereis_name("prices"), "kill")
 
 
 def hold():

@@ -37,7 +37,7 @@ from otpy.terms.errors import NotAName
 from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.plain import class_name
+from otpy.terms.plain import class_name, name_text, pid_text
 from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
 from otpy.terms.texts import shown
 
@@ -347,6 +347,9 @@ def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     if standby.watch is not None:
         process.demonitor(standby.watch, flush=True)
     LOG.info("%r takes over the name %r", loop.proc.pid, standby.key)
+    loop.proc.node.events.emit(
+        "name_taken_over", name=name_text(loop.name), pid=pid_text(loop.proc.pid)
+    )
     loop.standby = None
     loop.mark()
     put_back(loop.proc)

@@ -340,6 +340,13 @@ def _ended(
     return {**about, "reason": reason, "alive_seconds": seconds}
 
 
+def note_sibling(child: Child, cause: Child, strategy: str) -> None:
+    """Remember that a child was stopped because of its sibling ``cause``."""
+    me = current()
+    text = f"its sibling {about_child(me, cause)['child']} ended ({strategy})"
+    child.ends = (*child.ends[1 - KEPT_ENDS :], (me.node.clock.wall(), text))
+
+
 def note_failed_restart(child: Child, failure: Any) -> None:
     """Remember why a child could not start again, for ``note_surrender``."""
     child.start_failure = reason_text(str(StartError(failure_reason(failure))))
