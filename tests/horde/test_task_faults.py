@@ -102,14 +102,14 @@ def fails_deeply(depth):
     return fails_deeply(depth - 1) if depth else work("card")
 
 
-def test_only_the_final_failure_saves_its_last_frames(workshop):
+def test_each_failure_saves_its_last_frames(workshop):
     s = workshop(hosts="a")
     World.broken.add("card")
     s.start(fails_deeply, 50)
     s.sim.let_pass(0.2)
-    assert [(one.failures, one.frames) for one in s.tasks()] == [(1, None)]
+    ((failures, frames),) = [(one.failures, one.frames) for one in s.tasks()]
     s.sim.let_pass(3)
-    frames = s.tasks()[0].frames
+    assert (failures, s.tasks()[0].failures, s.tasks()[0].frames) == (1, 2, frames)
     assert frames.endswith(", in work")
     assert 500 < len(frames.encode()) <= 1000
 

@@ -30,7 +30,7 @@ from otpy.terms.texts import shown, text_of
 
 TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
 MAX_ERROR = 300  # characters of an error that are saved for operators
-MAX_FRAMES = 1_000  # the most bytes of traceback that are saved when a task finally fails
+MAX_FRAMES = 1_000  # the most bytes of traceback that are saved when an attempt fails
 UNSTORED = (
     "The result of the task {} cannot be saved, so its function runs again if the method that "
     "gets the result crashes, or if the durable server restarts first. Return plain data, such as "
@@ -127,7 +127,7 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     saved = error_text(error, secrets_in(function, args, keywords))
     if pause is None:
         return Ended(False, error, stored_or_empty(error), saved, last_frames(error))
-    return Failed(saved, pause)
+    return Failed(saved, pause, last_frames(error))
 
 
 def _end_of(worker: Pid, ends: list[End], timeout: float | None) -> End:

@@ -42,7 +42,7 @@ class Task(Struct, frozen=True, array_like=True):
     # receiver handles a retry as a new request instead of repeating the saved failure.
     refusals: int = 0
     # Rows that otpy 0.5 has saved lack the following fields.
-    frames: str | None = None  # the end of the traceback of the task's final failure
+    frames: str | None = None  # the end of the traceback of the task's latest failure
     # True while it is certain that the receiver has not handled the saved request.
     is_unhandled: bool = False
     trace: str | None = None  # the ``traceparent`` header of the callback that added the task
