@@ -12,7 +12,8 @@ from otpy.inspection.finding import find
 from otpy.inspection.rows import described
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.terms.errors import CallExit
+from otpy.terms.errors import CallExit, ReceiveTimeout
+from otpy.terms.messages import Down
 from otpy.terms.plain import pid_text
 from otpy.terms.reasons import KILL, SHUTDOWN
 
@@ -29,12 +30,17 @@ def stop(node: Node, pid: str, kill: bool = False, asker: str = "unknown") -> di
     (proc,) = found
     LOG.warning("%s: %s %s %s", node.name, asker, "kills" if kill else "stops", described(proc))
     if kill or proc.server is None:
+        process.monitor(proc.pid)
         process.exit(proc.pid, KILL if kill else SHUTDOWN)
+        try:
+            process.receive(Down, timeout=ANSWER_TIMEOUT)
+        except ReceiveTimeout:
+            return {"failed": "it has got the exit signal, but still runs"}
         return {"failed": None}
     try:
         sys.terminate(proc.pid, SHUTDOWN, ANSWER_TIMEOUT)
     except CallExit as error:
-        if isinstance(error, TimeoutError):
+        if isinstance(error, TimeoutError):  # the request still waits; observers know these words
             return {"failed": f"it did not end within {ANSWER_TIMEOUT:g} s"}
     return {"failed": None}
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from otpy import process, sys
 from otpy._system.gil import IS_FREE_THREADED, is_gil_requested
-from otpy.behaviours._internal_server import supervises
+from otpy.inspection._supervision import ends_tree, supervisor_of
 from otpy.inspection.answers import Subjects
 from otpy.inspection.finding import find, number_of
 from otpy.inspection.rows import message_text, row, work
@@ -23,6 +23,7 @@ from otpy.terms.errors import CallExit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text, plain, reason_text, sendable
+from otpy.terms.reasons import KILL, SHUTDOWN
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
@@ -50,6 +51,7 @@ def details(
     interval = node.own(Sampling).interval(node) if rates else None
     one = row(node, proc, interval)
     child = node.counts.restarted.get(proc.pid)
+    supervisor = supervisor_of(node, proc)
     about: dict[str, Any] = {
         **one,
         "alive": proc.alive,
@@ -64,7 +66,8 @@ def details(
         "gil": _gil(proc),
         "ancestors": [_target(one) for one in proc.ancestors],
         "links": [pid_text(pid) for pid in _first(proc.links or ())],
-        "supervisor": _supervisor(node, proc),
+        "supervisor": None if supervisor is None else pid_text(supervisor.pid),
+        "ends_tree": {"stop": ends_tree(node, proc, SHUTDOWN), "kill": ends_tree(node, proc, KILL)},
         "monitors": [_target(one.target) for one in _first((proc.monitors or {}).values())],
         "monitored_by": [pid_text(pid) for pid, _ in _first((proc.monitored_by or {}).values())],
         "events": _events(node, pid_text(proc.pid)),
@@ -96,14 +99,6 @@ def _gil(proc: Process) -> str | None:
 def _first(found: Iterable[T]) -> list[T]:
     """Return the first ``MAX_LINKS`` of them, from a copy: other threads change the original."""
     return list(found)[:MAX_LINKS]
-
-
-def _supervisor(node: Node, proc: Process) -> str | None:
-    """Return the pid of the supervisor that has started a process and is linked to it."""
-    parent: Any = next(iter(proc.ancestors), None)
-    pid = parent if isinstance(parent, Pid) else node.names.table.get(parent)
-    other = node.procs.get(pid) if pid is not None and pid in (proc.links or ()) else None
-    return pid_text(other.pid) if other is not None and supervises(other) else None
 
 
 def _target(target: Any) -> str | None:

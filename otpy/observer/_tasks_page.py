@@ -13,6 +13,7 @@ from otpy.inspection._saved_tasks import (
     Sample,
     hordes_in,
 )
+from otpy.observer._poll import Poll
 from otpy.observer.poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller
 from otpy.observer.threads import begin
 
@@ -22,23 +23,25 @@ MAX_UNREADABLE = 3  # the maximum number of unreadable keys that the page report
 DONE = {"retry": "retried", "discard": "discarded"}
 
 
-def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
-    """Return the task counts, the matching tasks, and the details of the task ``query["of"]``."""
-    answers = _stores(poller)
-    hordes = hordes_in(poller.cluster, answers)
+def tasks(poll: Poll, query: Mapping[str, str], first: bool) -> Data:
+    """Return the task counts, the matching tasks, and the details of the task ``query["of"]``.
+
+    Only the task's ``row`` can prove that it ``has_ended``, because the sample may miss a task.
+    """
+    poller = poll.poller
+    hordes = hordes_in(poller.cluster, _stores(poll))
     reads = [begin(partial(_sample, poller, horde)) for horde in hordes]
     counts: list[Data] = []
     items: list[Data] = []
     notes: list[str] = []
     incomplete: set[str] = set()
-    chosen = None
+    details: list[Data] = []
     for horde, read in zip(hordes, reads, strict=True):
         # Each row names one of the horde's nodes, because separate hordes may have the same name.
         place = {"node": min(horde.prefixes)}
         try:
             sample = read.result()
-            if task := sample.tasks.get(query.get("of", "")):
-                chosen = poller._shared(("task", task["id"]), partial(horde.detailed, task))
+            details += _details(poller, horde, sample, query)
         except NoNode as error:
             notes.append(f"The tasks of {horde.name} cannot be read: {error}.")
             continue
@@ -49,6 +52,7 @@ def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
             f"The tasks of {key['class']} {key['key_label']} cannot be read: {key['error']}."
             for key in [*sample.unreadable.values()][:MAX_UNREADABLE]
         ]
+    existing = [one for one in details if one["arguments"] is not None]
     return {
         "hordes": [horde.name for horde in hordes],
         "states": STATES,
@@ -57,16 +61,28 @@ def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
         "items": items[:MAX_LISTED],
         "total": len(items),
         "of": query.get("of"),
-        "task": chosen,
+        "task": next((one for one in existing if "state" in one), None),
+        "has_ended": bool(details) and not existing and not notes,
         "notes": notes,
-        # "unknown_question" is not a failure. It only means that the node has no horde with a
-        # store.
-        "failed": [one for one in answers if one["error"] not in (None, "unknown_question")],
     }
 
 
-def _stores(poller: ClusterPoller) -> list[Data]:
-    return poller.ask("stored_classes", costly=True, horde=None, seconds=0.8 * ANSWER_TIMEOUT)
+def _stores(asker: Poll | ClusterPoller) -> list[Data]:
+    return asker.ask("stored_classes", costly=True, horde=None, seconds=0.8 * ANSWER_TIMEOUT)
+
+
+def _details(
+    poller: ClusterPoller, horde: HordeTasks, sample: Sample, query: Mapping[str, str]
+) -> list[Data]:
+    """Read the row of the task ``query["of"]``, if the sample or the query has its id."""
+    id_ = query.get("of", "")
+    task = sample.tasks.get(id_)
+    if task is None and query.get("row") and query.get("horde") == horde.name:
+        task = {"id": id_, "row_id": query["row"]}
+    if task is None:
+        return []
+    key = ("task", id_, task["row_id"], task.get("state"), horde.name, *horde.nodes)
+    return [poller._shared(key, partial(horde.detailed, task))]
 
 
 def _sample(poller: ClusterPoller, horde: HordeTasks) -> Sample:
@@ -89,19 +105,28 @@ def _fits(task: Data, query: Mapping[str, str]) -> bool:
 
 
 def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) -> Data:
-    """Retry or discard the tasks with some ``ids``, or all failed tasks of a ``function``."""
+    """Retry or discard the tasks with some ``ids``, or all failed tasks of a ``function``.
+
+    If the function now has more than the ``most`` that the visitor has seen, nothing is done.
+    """
     how = order.get("how", "")
     if how not in DONE:
         return {"done": False, "error": f"expected one of {', '.join(DONE)}"}
     ids = {*order.get("ids", "").split()}
     results: list[Result] = []
     errors: list[str] = []
-    for horde in hordes_in(poller.cluster, _stores(poller)):
+    hordes = hordes_in(poller.cluster, _stores(poller))
+    if not hordes:
+        return {"done": False, "error": "no node of the horde answers"}
+    for horde in hordes:
         try:
             found = _ordered(horde, order, ids)
         except NoNode as error:
             errors.append(str(error))
             continue
+        if order.get("most", "").isdecimal() and len(found) > int(order["most"]):
+            error = f"more tasks have failed meanwhile, and there are {len(found):,} now"
+            return {"done": False, "error": error}
         ids -= {task["id"] for task in found}
         results += horde.change(how, found, asker)
     total = len(results) + len(ids)
@@ -120,6 +145,10 @@ def _ordered(horde: HordeTasks, order: Mapping[str, str], ids: set[str]) -> list
 
     They are looked up again, because somebody may have retried them since the page was drawn.
     """
+    if order.get("state") == "retrying":
+        found = horde.find(ids, troubled=False)
+        found += horde.find(ids - {task["id"] for task in found}, troubled=True)
+        return [task for task in found if task["last_error"] and task["status"] != "running"]
     if "function" not in order:
         return [task for task in horde.find(ids, troubled=True) if task["is_troubled"]]
     if order.get("horde") == horde.name and order.get("node") in horde.nodes:

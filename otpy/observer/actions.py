@@ -7,19 +7,31 @@ from otpy.observer._tasks_page import change_tasks
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.texts import node_of
 
-ERRORS = {
-    "timeout": "the node does not answer",
-    "noconnection": "the node cannot be reached",
-    "unknown_question": "the node runs an older version, which does not support this",
+NO_ANSWER = "the node does not answer"
+UNKNOWN_ACTION = "the node runs an older version, which does not support this"
+UNCONFIRMED = "It is not known whether it was done, because {}."
+# How a node begins its report of a request that it has passed on, and that is still waiting.
+STILL_WAITING = {
+    "it did not end within": (
+        "The stop is queued. The process stops when its callback returns, after any messages that "
+        "were already waiting."
+    ),
+    "its Cron has not answered": "The request is queued, because its Cron is busy.",
 }
 Result = dict[str, Any]
 
 
 def act(poller: ClusterPoller, action: str, order: dict[str, str], who: str) -> Result:
-    """Take an action; return ``done``, and an ``error`` if it has failed."""
+    """Take an action; return ``done``, and an ``error`` if it has failed.
+
+    If the outcome is neither of these, ``text`` describes it.
+    """
     if action == "stop":
-        pid = order.get("of", "")
-        return _ask(poller, node_of(pid), "stop", who, pid=pid, kill=order.get("how") == "kill")
+        node = poller.node_with(order.get("incarnation", ""))
+        if node is None:
+            return _failed(why_out_of_reach(poller, order))
+        kill = order.get("how") == "kill"
+        return _ask(poller, node, "stop", who, pid=order.get("of", ""), kill=kill)
     if action == "log-level":
         level = order.get("level", "")
         if level not in LEVELS:
@@ -37,12 +49,28 @@ def _failed(why: str | None) -> Result:
     return {"done": why is None, "error": why}
 
 
+def why_out_of_reach(poller: ClusterPoller, order: dict[str, str]) -> str:
+    """Return why no node has the incarnation of the process that an order names."""
+    if not order.get("incarnation"):
+        return "this page is out of date; load it again"
+    node = node_of(order.get("of", ""))
+    (answer,) = poller.ask("node", [node]) if node in poller.present() else [{"error": NO_ANSWER}]
+    return NO_ANSWER if answer["error"] else "its node has restarted, so the process has ended"
+
+
 def _ask(poller: ClusterPoller, node: str, question: str, who: str, **options: Any) -> Result:
     if node not in poller.present():
-        return _failed("the node does not answer")
+        return _failed(NO_ANSWER)
     (answer,) = poller.cluster.ask(question, [node], asker=named(who), **options)
     error = answer["error"]
-    return _failed(answer["failed"] if error is None else ERRORS.get(error, error))
+    if error in ("timeout", "noconnection"):  # the node may have got the request
+        return _failed(NO_ANSWER) | {"text": UNCONFIRMED.format(NO_ANSWER)}
+    if error is not None:
+        return _failed(UNKNOWN_ACTION if error == "unknown_question" else error)
+    for beginning, text in STILL_WAITING.items():
+        if (answer["failed"] or "").startswith(beginning):
+            return _failed(answer["failed"]) | {"text": text}
+    return _failed(answer["failed"])
 
 
 def named(who: str) -> str:

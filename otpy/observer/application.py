@@ -54,6 +54,10 @@ QUERY = frozenset(
         "horde",
         "function",
         "state",
+        "incarnation",
+        "key",
+        "class",
+        "row",
     )
 )
 MAX_TEXT = 2_000  # characters of one part of a query
@@ -188,12 +192,11 @@ async def _trace(observer: Observer, request: Request, may: Collection[str]) -> 
     """Answer with what a process handles, until the trace ends or the page closes."""
     if "trace" not in may:
         return refused("Traces are not allowed.")
-    pid, match = (request.query_params.get(key, "") for key in ("of", "match"))
-    who = visitor(request.scope)
-    return stream(_traced(observer.poller, pid[:MAX_TEXT], match[:MAX_TEXT], who))
+    order = {x: request.query_params.get(x, "")[:MAX_TEXT] for x in ("of", "incarnation", "match")}
+    return stream(_traced(observer.poller, order, visitor(request.scope)))
 
 
-async def _traced(poller: ClusterPoller, pid: str, match: str, who: str) -> AsyncIterator[str]:
+async def _traced(poller: ClusterPoller, order: dict[str, str], who: str) -> AsyncIterator[str]:
     loop = asyncio.get_running_loop()
     items: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
 
@@ -202,7 +205,7 @@ async def _traced(poller: ClusterPoller, pid: str, match: str, who: str) -> Asyn
             loop.call_soon_threadsafe(items.put_nowait, item)
 
     with poller:
-        trace = begin(partial(Trace, poller, pid, match, who, put))
+        trace = begin(partial(Trace, poller, order, who, put))
         try:
             await unless_stopped(asyncio.wrap_future(trace))
             while True:

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from otpy.observer._poll import Poll
 from otpy.observer.event_texts import describe_event
-from otpy.observer.poller import ClusterPoller
 from otpy.observer.threads import begin
 
 Data = dict[str, Any]
@@ -17,18 +17,15 @@ SHOWN_EVENTS = 20
 UNHEALTHY = ("failing", "hanging", "late", "missed", "no job", "unreadable")
 
 
-def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
+def cron(poll: Poll, query: Mapping[str, str], first: bool) -> Data:
     """Return the entries with their health and their last runs, or only the one named ``of``."""
     match, of = query.get("match", ""), query.get("of", "")
     groups: dict[tuple[str, str], list[Data]] = {}
-    failed: list[Data] = []
-    for one in poller.ask("crons"):
-        node = one["node"]
-        if one["error"] not in (None, "unknown_question"):  # which means that it runs no cron
-            failed.append({"node": node, "error": one["error"]})
+    for one in poll.ask("crons"):
         for item in one.get("items", ()):
-            groups.setdefault((item["ledger"], item["crontab"]), []).append({**item, "node": node})
-    ask = partial(poller.ask, "cron", costly=True, match=match, entry=of)
+            group = groups.setdefault((item["ledger"], item["crontab"]), [])
+            group.append({**item, "node": one["node"]})
+    ask = partial(poll.ask, "cron", costly=True, match=match, entry=of)
     chosen = {key: min(group, key=lambda one: one["silent"]) for key, group in groups.items()}
     asked = {
         key: begin(partial(ask, [one["node"]], cron=one["cron"])) for key, one in chosen.items()
@@ -39,15 +36,18 @@ def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
     for key, answers in asked.items():
         (answer,), nodes = answers.result(), [one["node"] for one in groups[key]]
         if answer["error"]:
-            failed.append({"node": answer["node"], "error": answer["error"]})
             listing += nodes
             continue
         has_more = has_more or (not match and answer["total"] > len(answer["items"]))
         for item in answer["items"]:
             place: Data = {"node": answer["node"], "cron": chosen[key]["cron"], "nodes": []}
             items.setdefault((key[0], item["name"]), {**item, **place})["nodes"] += nodes
-    found = _with_listed(poller, listing, [*items.values()], of or match)
-    events = [one for one in poller.events() if one["event"] in ("cron_ran", "cron_skipped")]
+    found = _with_listed(poll, listing, [*items.values()], of or match)
+    events = [
+        one
+        for one in poll.events()
+        if one["event"] in ("cron_ran", "cron_skipped") and match in one["data"]["entry"]
+    ]
     return {
         "of": of,
         "items": sorted(
@@ -56,16 +56,13 @@ def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
         ),
         "has_more": has_more,
         "runs": [describe_event(one) for one in events[:SHOWN_EVENTS]],
-        "failed": failed,
     }
 
 
-def _with_listed(
-    poller: ClusterPoller, nodes: list[str], items: list[Data], text: str
-) -> list[Data]:
+def _with_listed(poll: Poll, nodes: list[str], items: list[Data], text: str) -> list[Data]:
     """Add the entries that nodes list without their runs."""
     by_name = {one["name"]: one for one in items}
-    for one in poller.ask("names", nodes, kind="cron", match=text) if nodes else ():
+    for one in poll.ask("names", nodes, kind="cron", match=text) if nodes else ():
         for item in one.get("items", ()):
             if item["name"] not in by_name:
                 health = "running" if item["running"] else "paused" if item["paused"] else "unknown"

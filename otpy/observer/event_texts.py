@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from otpy.observer.problems import SHARED_PROBLEMS, page_of_problem
 from otpy.observer.texts import duration, short_node, short_pid
 
 Data = dict[str, Any]
@@ -18,6 +19,7 @@ BAD = frozenset(
 )
 
 EVERYDAY = frozenset(("scheduler_released", "queue_short", "renewal_failed"))
+PROBLEM_EVENTS = ("problem_began", "problem_changed", "problem_ended")
 GRACEFUL = frozenset(("normal", "shutdown"))  # exit reasons
 COMPARED_TEXT = 80  # two events report the same error if this many leading characters match
 
@@ -39,7 +41,15 @@ def _crashed(data: Data) -> Description:
     where = f"in {data['callback']}" if data.get("callback") else ""
     message = f"with {data['message']}" if data.get("message") else ""
     error = data.get("text") if data.get("error") == "exit" else f"{data['error']}: {data['text']}"
-    return _named(data), "crashed", " ".join(part for part in (error, where, message) if part)
+    what = " ".join(part for part in (error, where, message) if part)
+    return _named(data), "crashed", ", caused by ".join([what, *data.get("causes", ())])
+
+
+def _problem_ended(data: Data) -> Description:
+    """Leave the reason to the node. A problem also ends if you pause a job or discard a task."""
+    how = str(data.get("text", data["kind"]))
+    lasted = _seconds(data, "seconds", "the problem lasted {}")
+    return data["subject"], "is no longer reported as a problem", _joined(how, lasted)
 
 
 def _moved(data: Data) -> Description:
@@ -98,6 +108,7 @@ DESCRIBERS: dict[str, Callable[[Data], Description]] = {
         d["reason"],
     ),
     "renewal_failed": lambda d: (d["election"], "could not renew its term", d["reason"]),
+    "name_taken_over": lambda d: (d["name"], f"was taken over by {short_pid(d['pid'])}", None),
     "name_conflict": lambda d: (d["name"], "had two holders after a split", f"{d['lost']} lost it"),
     "child_moved": _moved,
     "child_refused": lambda d: (d["child"], f"was refused by {d['supervisor']}", d["reason"]),
@@ -114,11 +125,7 @@ DESCRIBERS: dict[str, Callable[[Data], Description]] = {
     "node_stopped": lambda d: (None, "stopped", d["reason"]),
     "problem_began": lambda d: (d["subject"], "has a problem", d["text"]),
     "problem_changed": lambda d: (d["subject"], "still has a problem", d["text"]),
-    "problem_ended": lambda d: (
-        d["subject"],
-        "has recovered" if d["reason"] == "resolved" else "has ended",
-        _joined(d["kind"], _seconds(d, "seconds", "lasted {}")),
-    ),
+    "problem_ended": _problem_ended,
     "cron_ran": _ran,
     "cron_skipped": lambda d: (d["entry"], "was skipped", d["reason"]),
 }
@@ -143,8 +150,21 @@ def describe_event(item: dict[str, Any]) -> dict[str, Any]:
         "text": text if about is None else f"{text} on {node}".strip(),
         "why": None if why is None else str(why),
         "bad": name in BAD or data.get("outcome") == "failed",
-        "pid": data.get("pid") if isinstance(data.get("pid"), str) else None,
+        "link": _link(item),
     }
+
+
+def _link(item: Data) -> Data | None:
+    """Return the page that has more on the subject of an event."""
+    name, data = item["event"], item["data"]
+    if name in PROBLEM_EVENTS:
+        return page_of_problem(data)
+    if name in ("cron_ran", "cron_skipped"):
+        return {"page": "cron", "query": {"of": data["entry"]}}
+    # The event of a timeout is named after the server, but has the pid of the caller.
+    if isinstance(data.get("pid"), str) and item.get("incarnation") and name != "call_timed_out":
+        return {"page": "process", "query": {"of": data["pid"], "incarnation": item["incarnation"]}}
+    return None
 
 
 def _error_text(run: Data) -> str | None:
@@ -160,7 +180,8 @@ def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
     """Yield the events that are worth showing in a short list.
 
     Routine events are left out. So are the exit and the restart that follow a child's crash. A cron
-    job that raises is listed with its latest failed run only, and not again as a crash.
+    job that raises is listed with its latest failed run only, and not again as a crash. A problem
+    that all nodes report is listed with its latest event only.
     """
     items = list(items)
     reports = [one for one in items if one["event"] == "process_crashed"]
@@ -168,6 +189,7 @@ def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
     again = {(one["node"], one["data"].get("class"), int(one["at"])) for one in reports}
     runs = [one for one in items if one["event"] == "cron_ran"]
     listed_entries: set[Any] = set()
+    listed_problems: set[tuple[str, str]] = set()
     failed = {(one["node"], _error_text(one["data"]), int(one["at"])) for one in runs}
     for one in items:
         name, data = one["event"], one["data"]
@@ -185,6 +207,9 @@ def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
             new = data.get("outcome") != "done" and data.get("entry") not in listed_entries
             if new:
                 listed_entries.add(data.get("entry"))
+        elif name in PROBLEM_EVENTS and data["kind"] in SHARED_PROBLEMS:
+            new = (data["kind"], data["subject"]) not in listed_problems
+            listed_problems.add((data["kind"], data["subject"]))
         else:
             new = name not in EVERYDAY and not data.get("hidden")
         if new:

@@ -6,6 +6,9 @@ period, however many pages are open, and none without a page.
 
 A node that does not answer is asked apart from the others, so that it holds up one poll only.
 Answers are forgotten after ``ANSWER_KEPT_TIME`` seconds, and all of them when the last page closes.
+
+A node that restarts under its name uses the numbers of its pids again. So each answer has the
+``incarnation`` of its node, and the text of a pid means a process only together with that.
 """
 
 import threading
@@ -20,7 +23,9 @@ from typing import Any
 from otpy._system import clocks
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Answer, Cluster
+from otpy.observer.texts import node_of
 from otpy.observer.threads import begin
+from otpy.runtime.events import MAX_EVENTS
 
 POLL_INTERVAL = 2.0  # seconds between two polls of a page
 MAX_ANSWER_AGE = 0.9 * POLL_INTERVAL  # seconds for which an answer serves other pages
@@ -31,7 +36,7 @@ LOST_NODE_TIME = 600.0  # seconds after which a lost node is no longer shown
 COST_FACTOR = 10  # a costly question is asked again after this many times its duration
 HISTORY_EVERY = 10.0  # seconds between two records of a node
 KEPT_RECORDS = 360  # records of a node that are kept: an hour
-KEPT_EVENTS = 300  # events of a node that are kept
+KEPT_EVENTS = 2 * MAX_EVENTS  # all that a node remembers, and as many from before its restart
 
 
 def _hold(
@@ -54,6 +59,24 @@ def _hold(
         opened.set_exception(error)
 
 
+def _incarnations(cluster: Cluster) -> dict[str, str]:
+    """Return the present incarnation of each connected node, as its handshake has told it."""
+    node = cluster.node
+    creations = {**node.connections.peers, node.name: node.creation}
+    return {name: f"{one.started:x}-{one.bits:x}" for name, one in creations.items()}
+
+
+def _ask(
+    cluster: Cluster, question: str, of: Iterable[str] | None, timeout: float, **options: Any
+) -> list[Answer]:
+    """Ask as ``Cluster.ask`` does, and add the ``incarnation`` to each answer."""
+    # If a node restarts meanwhile, a new pid may get the old incarnation, but never vice versa.
+    before = _incarnations(cluster)
+    answers = cluster.ask(question, of, timeout, **options)
+    known = _incarnations(cluster) | before
+    return [one | {"incarnation": known.get(one["node"])} for one in answers]
+
+
 @dataclass(slots=True)
 class CachedAnswers:
     """A question that was asked, and its answers when they have come."""
@@ -65,11 +88,19 @@ class CachedAnswers:
 
 @dataclass(slots=True)
 class Events:
-    """The latest events of one run of a node."""
+    """The latest events of a node, by their names."""
 
-    os_pid: int | None = None
+    incarnation: str | None = None
     latest: int = 0
-    items: "deque[Answer]" = field(default_factory=lambda: deque(maxlen=KEPT_EVENTS))
+    error: str | None = None  # why the node did not answer the last time
+    by_name: "dict[str, deque[Answer]]" = field(default_factory=dict[str, "deque[Answer]"])
+
+    def add(self, items: Iterable[Answer]) -> None:
+        """Keep events. As on the node, frequent ones do not push out the rare ones."""
+        for item in items:
+            self.by_name.setdefault(item["event"], deque()).append(item)
+        for _ in range(sum(map(len, self.by_name.values())) - KEPT_EVENTS):
+            max(self.by_name.values(), key=len).popleft()
 
 
 class ClusterPoller:
@@ -149,11 +180,16 @@ class ClusterPoller:
         asked = tuple(self.present() if of is None else of)
 
         def answers() -> list[Answer]:
-            return self.cluster.ask(question, asked, ANSWER_TIMEOUT, **options)
+            return _ask(self.cluster, question, asked, ANSWER_TIMEOUT, **options)
 
         key = (question, asked, tuple(sorted(options.items())))
         found: list[Answer] = self._shared(key, answers, COST_FACTOR if costly else 0)
         return found
+
+    def node_with(self, incarnation: str) -> str | None:
+        """Return the node that has an incarnation, or None if it has restarted or is silent."""
+        present, known = self.present(), _incarnations(self.cluster)
+        return next((name for name in present if known.get(name) == incarnation), None)
 
     def _shared(
         self, key: Any, ask: Callable[[], Any], share: int = 0, age: float = MAX_ANSWER_AGE
@@ -208,7 +244,7 @@ class ClusterPoller:
                     kept.pop(name, None)
         present = [name for name in list(cluster.known) if name not in self._silent]
         # The first time, the nodes that these nodes see are asked at once, too.
-        for row in cluster.ask("node", present if self._rows else None, NODE_TIMEOUT):
+        for row in _ask(cluster, "node", present if self._rows else None, NODE_TIMEOUT):
             self._note(row)
         self._forget_others()
         unknown: Answer = {"sees": None, "leads": None, "warnings": []}
@@ -238,8 +274,8 @@ class ClusterPoller:
         probe = self._probes.get(name)
         if probe is not None and not probe.done():
             return
-        cluster = self.cluster
-        self._probes[name] = probe = begin(lambda: cluster.ask("node", [name], ANSWER_TIMEOUT))
+        ask = partial(_ask, self.cluster, "node", [name], ANSWER_TIMEOUT)
+        self._probes[name] = probe = begin(ask)
         probe.add_done_callback(self._probed)
 
     def _probed(self, probe: "Future[list[Answer]]") -> None:
@@ -290,25 +326,30 @@ class ClusterPoller:
         found: list[Answer] = self._shared("events", self._read_events)
         return found
 
-    def _read_events(self) -> list[Answer]:
-        cluster = self.cluster
-        kept = {name: self._events.setdefault(name, Events()) for name in self.present()}
-        # Their numbers differ, so each node has a question of its own.
-        asked = [
-            begin(partial(cluster.ask, "events", [name], ANSWER_TIMEOUT, since=one.latest))
-            for name, one in kept.items()
-        ]
-        for future in asked:
-            for answer in future.result():
-                self._keep(kept[answer["node"]], answer)
-        items = [item for one in list(self._events.values()) for item in list(one.items)]
-        return sorted(items, key=lambda item: -float(item["at"]))
+    def events_failed(self) -> dict[str, str]:
+        """Return the nodes whose events could not be read the last time, with the reason."""
+        return {name: one.error for name, one in list(self._events.items()) if one.error}
 
-    def _keep(self, kept: Events, answer: Answer) -> None:
-        if answer["error"] is not None:
+    def _read_events(self) -> list[Answer]:
+        # Their numbers differ, so each node has a question of its own.
+        for asked in [begin(partial(self._read_events_of, name)) for name in self.present()]:
+            asked.result()
+        kept = [items for one in list(self._events.values()) for items in one.by_name.values()]
+        return sorted((item for items in kept for item in items), key=lambda x: -float(x["at"]))
+
+    def _read_events_of(self, name: str) -> None:
+        kept = self._events.setdefault(name, Events())
+        ask = partial(_ask, self.cluster, "events", [name], ANSWER_TIMEOUT)
+        (answer,) = ask(since=kept.latest)
+        if answer["error"] is None and kept.latest and answer["incarnation"] != kept.incarnation:
+            (answer,) = ask()  # it counts from 1 again
+        kept.error = answer["error"]
+        if kept.error is not None:
             return
-        if kept.os_pid not in (None, answer["os_pid"]):  # the node was started again
-            kept.os_pid, kept.latest = None, 0
-            return
-        kept.os_pid, kept.latest = answer["os_pid"], answer["latest"]
-        kept.items.extend({**item, "node": answer["node"]} for item in answer["items"])
+        kept.incarnation, kept.latest = answer["incarnation"], answer["latest"]
+        for item in answer["items"]:
+            # An event does not tell to which incarnation a process of another node belongs.
+            place = node_of(str(item["data"].get("pid")))
+            is_foreign = place != name and place in self.cluster.known
+            item.update(node=name, incarnation=None if is_foreign else kept.incarnation)
+        kept.add(answer["items"])

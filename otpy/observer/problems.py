@@ -17,6 +17,7 @@ Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # the maximum number of warnings to show
 MANY_CRASHES = 3  # crashes per hour that count as a problem; fewer are only worth knowing
 FAILING_JOBS = ("cron_job_failing", "cron_single_runs_failing")
+SHARED_PROBLEMS = (*FAILING_JOBS, "horde_tasks")  # all nodes find these in the same database
 # Extracts the number of failures from a problem's text, because nodes report it in no other form.
 FAILURES = re.compile(r"(\d+) (?:times in a row|single runs)")
 
@@ -117,18 +118,23 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
                 alike.setdefault(key, []).append((short_node(row["node"]), one))
     for found in sorted(alike.values(), key=lambda found: found[0][1]["level"] != "error"):
         worst = max((one for _, one in found), key=lambda one: (_failures(one), one["seconds"]))
-        link = _link("events", "Events", match=worst["subject"])
-        if worst["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
-            link = _link("cron", "Its runs", of=worst["subject"])
-        elif worst["kind"] in ("cron_job_missing", "cron_single_runs_failing"):
-            link = _link("cron", "Cron")
+        link = page_of_problem(worst) or _link("events", "Events", match=worst["subject"])
         yield _item(listed([node for node, _ in found]), f": {worst['text']}.", link=link)
+
+
+def page_of_problem(problem: Item) -> Item | None:
+    """Return the link to the page on which one deals with a lasting problem, if there is one."""
+    if problem["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
+        return _link("cron", "Its runs", of=problem["subject"])
+    if problem["kind"] in ("cron_job_missing", "cron_single_runs_failing"):
+        return _link("cron", "Cron")
+    return _link("tasks", "Tasks") if problem["kind"] == "horde_tasks" else None
 
 
 def _cause(problem: Item) -> str:
     """Return the part of a problem's text that must match for two nodes' reports to be merged."""
-    if problem["kind"] in FAILING_JOBS:
-        # Ignore the text. The nodes take turns to run a job, so their latest errors may differ.
+    if problem["kind"] in SHARED_PROBLEMS:
+        # Ignore the text. The nodes look at different times, so their latest errors may differ.
         return ""
     return NUMBER.sub("", problem["text"].rpartition("(")[0])
 
@@ -150,7 +156,8 @@ def _warnings(rows: list[Item]) -> Iterator[Item]:
             about, pid = one["name"] or one["class"] or node, one["pid"]
             link = _link("events", "Events", match=node)
             if pid is not None:
-                link = _link("process", f"Inspect {short_pid(pid)}", of=pid)
+                which = {"of": pid, "incarnation": row.get("incarnation", "")}
+                link = _link("process", f"Inspect {short_pid(pid)}", **which)
             place = "" if about == node else f"on {node}"
             yield _item(about, f"{place}: {one['text']}.".strip(), link=link)
 
@@ -177,13 +184,9 @@ def _changing(rows: list[Item]) -> Iterator[Item]:
             yield _item(short_node(row["node"]), texts[row["state"]], True, link)
 
 
-def heading(rows: list[Item], items: list[Item]) -> str:
+def heading(items: list[Item], is_complete: bool) -> str:
     """Return the sentence at the top of the first page."""
-    if not rows:
-        return "No node has been found"
-    if all(row["silent_since"] is not None for row in rows):
-        return "No node answers"
     if not items:
-        return "All is well"
+        return "All is well" if is_complete else "Some answers are missing"
     things = "item needs" if len(items) == 1 else "items need"
     return f"{number(len(items))} {things} attention"

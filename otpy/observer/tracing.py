@@ -5,9 +5,8 @@ from typing import Any
 
 from otpy import process
 from otpy.inspection.cluster import receive_trace
-from otpy.observer.actions import named
+from otpy.observer.actions import named, why_out_of_reach
 from otpy.observer.poller import ClusterPoller
-from otpy.observer.texts import node_of
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
@@ -17,15 +16,16 @@ Put = Callable[[dict[str, Any]], None]
 class Trace:
     """A trace whose items go to ``put``. The last one has ``ended``."""
 
-    def __init__(self, poller: ClusterPoller, pid: str, match: str, who: str, put: Put) -> None:
+    def __init__(self, poller: ClusterPoller, order: dict[str, str], who: str, put: Put) -> None:
         self.node = poller.cluster.node
         self.receiver: Pid | None = None
-        if node_of(pid) not in poller.present():
-            put({"ended": None, "error": "the node does not answer"})
+        node = poller.node_with(order["incarnation"])
+        if node is None:
+            put({"ended": None, "error": why_out_of_reach(poller, order)})
             return
-        options = {"match": match, "who": named(who)}
+        options = {"match": order["match"], "who": named(who)}
         with self.node.attached():
-            self.receiver = process.spawn(receive_trace, node_of(pid), pid, options, put)
+            self.receiver = process.spawn(receive_trace, node, order["of"], options, put)
 
     def close(self) -> None:
         """End the trace."""

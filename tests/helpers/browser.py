@@ -141,21 +141,27 @@ class Browser:
         """Wait until the page shows a text."""
         self.wait(f"document.body?.innerText.includes({json.dumps(text)})")
 
-    def click(self, text, within="main, header, dialog"):
-        """Click the first link or button with this text, as a mouse does."""
+    def click(self, text, within="main, header, dialog", count=1):
+        """Click the first link or button with this text once it is enabled; return its place."""
         find = (
             f"[...document.querySelectorAll({json.dumps(within)})]"
             ".flatMap((one) => [...one.querySelectorAll('a, button')])"
             f".find((one) => one.innerText.trim().startsWith({json.dumps(text)}))"
         )
-        x, y = self.wait(
-            f"(() => {{ const one = {find}; if (!one) return null;"
+        place = self.wait(
+            f"(() => {{ const one = {find}; if (!one || one.disabled) return null;"
             " one.scrollIntoView({block: 'center', behavior: 'instant'});"
             " const box = one.getBoundingClientRect();"
             " return [box.x + box.width / 2, box.y + box.height / 2]; })()"
         )
+        self.click_at(place, count)
+        return place
+
+    def click_at(self, place, count=1):
+        """Click as a mouse does. ``count`` is 2 for the second half of a double click."""
+        x, y = place
         for kind in ("mousePressed", "mouseReleased"):
-            mouse = {"type": kind, "x": x, "y": y, "button": "left", "clickCount": 1}
+            mouse = {"type": kind, "x": x, "y": y, "button": "left", "clickCount": count}
             self.send("Input.dispatchMouseEvent", **mouse)
 
     def press(self, key, text=None):

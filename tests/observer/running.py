@@ -18,10 +18,13 @@ TIMEOUT = 60.0  # seconds; a busy machine needs them
 
 
 class Running(Terminal):
-    """An observer of a test's cluster. ``link`` is what it has printed."""
+    """An observer of a test's cluster. ``link`` is what it has printed.
 
-    def __init__(self, cluster, folder, *words, port=0, cookie=None):
-        places = [f"{name}:{cluster.call(name, shop.port)}" for name in cluster.nodes]
+    It is given the ports of the nodes ``via``, by default all, and finds the others through them.
+    """
+
+    def __init__(self, cluster, folder, *words, port=0, cookie=None, via=None):
+        places = [f"{name}:{cluster.call(name, shop.port)}" for name in via or cluster.nodes]
         super().__init__(
             [PYTHON, "-m", "otpy.tools.cli", "observer", "--port", port, *words],
             preload=PRELOAD,
@@ -66,12 +69,18 @@ class Running(Terminal):
         deadline = time.monotonic() + TIMEOUT
         try:
             for data in stream:
-                if condition(data["page"]):
+                if data["page"] and condition(data["page"]):
                     return data
                 assert time.monotonic() < deadline, data
             raise AssertionError("the stream has ended")
         finally:
             stream.close()
+
+    def stop_process(self, pid, **order):
+        """Stop a process of the present incarnation of its node."""
+        nodes = {one["node"]: one for one in next(self.stream("events"))["nodes"]}
+        incarnation = nodes[pid.rpartition(".")[0]]["incarnation"]
+        return self.act("stop", of=pid, incarnation=incarnation, **order)
 
     def act(self, action, **order):
         body = json.dumps(order)

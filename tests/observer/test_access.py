@@ -118,14 +118,15 @@ def test_obs_02_allowed_actions_work_and_are_logged_with_who_did_them(observe, t
     one = observe(two, "--allow", "stop, trace,log-level")
     one.enter()
     pid = two.call("b", shop.pid_of, "orders")
-    assert one.act("stop", of=pid) == (200, '{"done":true,"error":null}')
+    assert "out of date" in one.act("stop", of=pid)[1]
+    assert one.stop_process(pid) == (200, '{"done":true,"error":null}')
     new = eventually(lambda: (now := two.call("b", shop.pid_of, "orders")) != pid and now)
-    assert one.act("stop", of=new, how="kill")[0] == 200
+    assert one.stop_process(new, how="kill")[0] == 200
     eventually(lambda: two.call("b", shop.pid_of, "orders") != new)
     assert one.act("log-level", node="b@127.0.0.1", level="WARNING")[0] == 200
     assert two.call("b", shop.log_level) == "WARNING"
     assert one.act("log-level", node="b@127.0.0.1", level="INFO")[0] == 200
-    assert '"done":false' in one.act("stop", of=pid)[1]
+    assert '"done":false' in one.stop_process(pid)[1]
     who = f"{owner()} at 127.0.0.1, in the web observer, "
     lines = [line.partition(who)[2] for line in two.logs("b").splitlines() if who in line]
     assert lines == [
@@ -141,12 +142,12 @@ def test_obs_02_the_actions_work_on_a_node_that_evaluates_nothing(observe, own):
     one = observe(own, "--allow", "stop,log-level")
     one.enter()
     pid = own.call("b", shop.pid_of, "orders")
-    assert one.act("stop", of=pid) == (200, '{"done":true,"error":null}')
+    assert one.stop_process(pid) == (200, '{"done":true,"error":null}')
     assert one.act("log-level", node="b@127.0.0.1", level="INFO")[1] == '{"done":true,"error":null}'
     assert "expected one of" in one.act("log-level", node="b@127.0.0.1", level="ERROR")[1]
     own.call("b", shop.forbid, "stop")
     new = eventually(lambda: (now := own.call("b", shop.pid_of, "orders")) != pid and now)
-    assert "older version" in one.act("stop", of=new)[1]
+    assert "older version" in one.stop_process(new)[1]
 
 
 def test_obs_02_a_form_of_another_site_cannot_act(observe, two):

@@ -71,7 +71,7 @@ def test_the_search_shows_stored_keys(page, observe, cluster, tmp_path):
     assert page.run("document.body.innerText").count("/06/2077") == 2
     page.picture(tmp_path / "stored.png")
     search(page, "8")
-    page.wait_text("No process 8")
+    page.wait_text("There is no such process or key")
 
 
 @horde.task_options(stop=stop_after_attempt(1))

@@ -54,7 +54,7 @@ def test_the_mounted_observer_takes_the_cookie_of_the_environment(serve, two, mo
     monkeypatch.setenv("OTPY_COOKIE", two.cookie)
     port = serve(web.make(directory=two.directory))
     data = first(request(port, "/ops/live/cluster", "read"))
-    assert data["nodes"] == [{"node": one, "silent_since": None} for one in two.nodes]
+    assert {x["node"]: x["silent_since"] for x in data["nodes"]} == dict.fromkeys(two.nodes)
 
 
 def test_obs_03_access_decides_what_a_visitor_may(serve, two):
@@ -66,7 +66,7 @@ def test_obs_03_access_decides_what_a_visitor_may(serve, two):
     assert [one["node"] for one in data["nodes"]] == two.nodes
     assert data["allowed"] == []
     pid = two.call("a", shop.pid_of, "orders")
-    order = json.dumps({"of": pid})
+    order = json.dumps({"of": pid, "incarnation": data["nodes"][0]["incarnation"]})
     assert request(port, "/ops/act/stop", "read", "POST", order).status == 403
     assert request(port, "/ops/act/stop", "trace", "POST", order).status == 403
     assert request(port, "/ops/act/stop", "stop", "POST", order).status == 200

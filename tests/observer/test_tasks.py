@@ -64,13 +64,14 @@ def test_an_operator_clears_up_after_an_outage(page, observe, nodes, tmp_path):
     page.wait_text("No such task was found")
 
     page.click("Tasks", "nav")
+    page.wait_text("Select all 4")
     page.click("send_mail", "main")
     page.wait_text("@example.com'\ntoken=***")
     page.picture(tmp_path / "task.png")
     details = page.run(TEXT)
     call(mail_shop.repair)
     confirm(page, "Retry…", "1 task was retried.")
-    page.wait_text("The task was not found")
+    page.wait_text("The task has succeeded")
 
     page.click("All tasks")
     confirm(page, "Retry all…", "3 tasks were retried.")

@@ -23,13 +23,19 @@ export function to(name, query = {}) {
 }
 
 // Go to a page without loading it. `main.js` listens.
-export function go(address, replace = false) {
-  history[replace ? "replaceState" : "pushState"](null, "", address);
-  dispatchEvent(new Event("moved"));
+export function go(address) {
+  history.pushState(null, "", address);
+  dispatchEvent(new CustomEvent("moved", { detail: 0 }));
 }
 
-// Change parts of the present query.
-export function change(parts) {
+// Change parts of the present query. Its data is asked for after `delay` milliseconds.
+export function change(parts, delay = 0) {
   const { name, query } = here();
-  go(to(name, { ...query, ...parts }), true);
+  history.replaceState(history.state, "", to(name, { ...query, ...parts }));
+  dispatchEvent(new CustomEvent("moved", { detail: delay }));
 }
+
+// A restarted node uses the numbers of its pids again, so a link to a process names the incarnation.
+export const toProcess = (pid, incarnation) => to("process", { of: pid, incarnation });
+export const toKey = (one) => to("process", { key: one.key_label, class: one.class, horde: one.horde });
+export const toTask = (id, horde, row) => to("tasks", { of: id, horde, row });

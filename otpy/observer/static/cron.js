@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { here, to } from "./address.js";
 import { cronButtons } from "./actions.js";
-import { breakable, eventList, failed, filter, link, soft, table, title } from "./parts.js";
+import { breakable, eventList, filter, link, none, soft, table, title } from "./parts.js";
 import { clock, duration, plural, shortNode } from "./words.js";
 
 const BARS = 20; // runs in a chart
@@ -41,17 +41,16 @@ function listPage(page, may) {
   ]);
   return [
     h("h1", {}, "Cron"),
-    h("div", { class: "tools" }, filter(match, "Part of a name"), soft(count), unhealthy > 0 && h("b", { class: "bad" }, `${unhealthy} with a problem`)),
-    failed(page.failed),
-    rows.length ? table(columns, rows) : h("p", { class: "empty" }, match ? "No entry matches." : "No node has a crontab or stored entries."),
-    title("What ran last"), eventList(page.runs),
+    h("div", { class: "tools" }, filter(match, "Part of a name"), soft(page.items.length > 0 && count), unhealthy > 0 && h("b", { class: "bad" }, `${unhealthy} with a problem`)),
+    rows.length ? table(columns, rows) : h("p", { class: "empty" }, none(page, match ? "No entry matches." : "No node has a crontab or stored entries.")),
+    title("What ran last"), eventList(page.runs, none(page, "The nodes remember no run.")),
   ];
 }
 
 function entryPage(page, may) {
   return [
-    h("h1", {}, breakable(page.of)), link(to("cron"), "All entries"), failed(page.failed),
-    page.items.length === 0 && h("p", { class: "empty" }, "There is no such entry."),
+    h("h1", {}, breakable(page.of)), link(to("cron"), "All entries"),
+    page.items.length === 0 && h("p", { class: "empty" }, none(page, "There is no such entry.")),
     page.items.map((one) => {
       const figures = [
         ["Health", [health(one), h("span", { class: "below soft" }, HEALTH[one.health][2])]], ["Schedule", schedule(one)], ["Next run", next(one)],
@@ -66,7 +65,7 @@ function entryPage(page, may) {
         may && one.node && cronButtons(one),
         h("dl", { class: "sheet figures" }, figures.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)))),
         title("Last runs", rows.length > 0 && `the longest took ${took(longest(one.runs))}`),
-        rows.length ? [h("div", { class: "sheet large" }, chart(one.runs, 16, 64)), table(columns, rows)] : h("p", { class: "empty" }, "None yet."),
+        rows.length ? [h("div", { class: "sheet large" }, chart(one.runs, 16, 64)), table(columns, rows)] : h("p", { class: "empty" }, one.node ? "None yet." : "They are not known, because the ledger cannot be read."),
       ];
     }),
   ];

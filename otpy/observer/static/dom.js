@@ -4,7 +4,8 @@
 // the focus, a selection and the scroll position survive a poll of the cluster.
 
 const SVG = "http://www.w3.org/2000/svg";
-const PROPERTIES = new Set(["checked", "disabled"]);
+// The visitor changes these properties, and the attributes of the same names have no effect after that.
+const EDITED = { input: ["value", "checked"], option: ["selected"] };
 
 // Return an element. `attributes` may have `key`, by which `update` finds it again in a list, and
 // handlers such as `onclick`.
@@ -20,8 +21,12 @@ export function update(parent, children) {
 }
 
 function change(parent, wanted) {
+  const keys = new Set(wanted.map((one) => one.attributes?.key));
   const keyed = new Map();
-  for (const node of parent.childNodes) if (node.key != null) keyed.set(node.key, node);
+  for (const node of [...parent.childNodes].filter((one) => one.key != null)) {
+    if (keys.has(node.key)) keyed.set(node.key, node);
+    else node.remove(); // first, or the elements after it would be replaced
+  }
   let next = parent.firstChild;
   for (const one of wanted) {
     const key = one.attributes?.key;
@@ -60,8 +65,10 @@ function dress(node, attributes) {
   const before = node.dressed ?? {};
   for (const name in before) if (!(name in attributes)) remove(node, name);
   for (const [name, value] of Object.entries(attributes)) {
-    if (name === "key" || name === "own" || before[name] === value) continue;
-    if (name.startsWith("on") || PROPERTIES.has(name)) node[name] = value;
+    if (name === "key" || name === "own") continue;
+    const isEdited = EDITED[node.localName]?.includes(name);
+    if ((isEdited ? node : before)[name] === value) continue;
+    if (isEdited || name.startsWith("on")) node[name] = value;
     else if (value == null || value === false) node.removeAttribute(name);
     else node.setAttribute(name, value === true ? "" : value);
   }

@@ -5,17 +5,27 @@ const LATE = 7000; // milliseconds without news after which figures count as old
 let source = null;
 let wanted = null; // the address of the stream, and its listeners
 let late = null;
+let current = false;
 
-// Listen to a stream from now on, instead of the one before.
-export function listen(address, onData, onOld) {
-  wanted = { address, onData, onOld };
-  restart();
+// Return whether the last data is fresh, and belongs to the present address. Nothing else may be acted on.
+export const isCurrent = () => current;
+
+// Listen to a stream instead of the one before, after `delay` milliseconds.
+export function listen(address, onData, onOld, delay) {
+  wanted = { address, onData, onOld: () => { current = false; onOld(); } };
+  current = false;
+  stop();
+  late = setTimeout(restart, delay);
 }
 
-function restart() {
+function stop() {
   source?.close();
   source = null;
   clearTimeout(late);
+}
+
+function restart() {
+  stop();
   if (document.hidden || !wanted) return;
   const { address, onData, onOld } = wanted;
   source = new EventSource(address);
@@ -23,7 +33,9 @@ function restart() {
   source.onmessage = (event) => {
     clearTimeout(late);
     late = setTimeout(onOld, LATE);
-    onData(JSON.parse(event.data));
+    const data = JSON.parse(event.data);
+    current = !("error" in data);
+    onData(data);
   };
   source.onerror = () => {
     onOld();

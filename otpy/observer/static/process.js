@@ -2,33 +2,49 @@
 
 import { h } from "./dom.js";
 import { to } from "./address.js";
-import { doing, eventList, failed, figures, link, nameOf, osProcess, pid, processTable, soft, text, title } from "./parts.js";
-import { clock, duration, number, percent, rate, shortNode, shortPid } from "./words.js";
-import { stopButtons, tracePanel } from "./actions.js";
+import { doing, eventList, figures, link, nameOf, none, osProcess, pid, processTable, soft, text, title } from "./parts.js";
+import { clock, duration, number, percent, rate, shortKey, shortNode, shortPid } from "./words.js";
+import { stopButtons } from "./actions.js";
 import { rowOfProcess, storedKeys } from "./stored.js";
 
-export function process({ page, allowed, at }) {
+export function process(data) {
+  const { page, at } = data;
+  if (page.gone) return gone(page);
   const stored = storedKeys(page.stored, at);
   const one = page.process;
-  if (one) return one.alive ? [single(one, allowed, at), stored] : [stored, single(one, allowed, at)];
+  if (one) return one.alive ? [single(one, data), stored] : [stored, single(one, data)];
   return [(page.found.length > 0 || page.stored.items.length === 0) && list(page), stored];
 }
 
-function single(one, allowed, now) {
+// A pid that was typed means a process of the present incarnation, also in a bookmark or after a restart.
+export const processAddress = (page, query) => page.is_pid && !query.incarnation && page.process?.incarnation && { incarnation: page.process.incarnation };
+
+function single(one, data) {
   const label = nameOf(one) ?? one.class ?? shortPid(one.pid);
-  return h("section", { class: "wide" },
+  return h("section", { class: "wide", key: "process" },
     h("h1", {}, label, soft(` ${one.class && one.class !== label ? `${one.class} ` : ""}${shortPid(one.pid)} on ${shortNode(one.node)}`)),
-    one.alive ? alive(one, allowed, now) : dead(one),
-    title("What happened to it"), eventList(one.events));
+    one.alive ? alive(one, data) : dead(one),
+    title("What happened to it"), eventList(one.events, "Its node remembers no event."));
+}
+
+// A process whose node has restarted, or does not answer.
+function gone({ text: typed, gone: { node, has_restarted, events } }) {
+  const name = shortNode(node);
+  return h("section", { class: "wide" }, h("h1", {}, typed.includes("@") ? shortPid(typed) : typed),
+    h("p", { class: "note warn" }, has_restarted ? `${name} has restarted, so this process has ended. Its number may belong to another process now.` : `It is not known whether this process still runs, because ${name} does not answer.`),
+    events.length > 0 && [title("What happened to it"), eventList(events)]);
 }
 
 function list(page) {
-  if (!page.text) return h("section", { class: "wide" }, h("h1", {}, "Find a process"), soft("Type a name, a key, a class or a pid such as b.40 into the field at the top."));
-  if (page.found.length === 0) return h("section", { class: "wide" }, h("h1", {}, `No process ${page.text}`), soft("It may have ended long ago. Events are kept for a while only."), failed(page.failed));
-  return h("section", { class: "wide" }, h("h1", {}, `${number(page.found.length)} processes fit ${page.text}`), processTable(page.found));
+  const section = (heading, ...rest) => h("section", { class: "wide" }, h("h1", {}, heading), rest);
+  const [count, wanted] = [page.found.length, shortKey(page.text)];
+  if (!page.text) return section("Find a process", soft("Type a name, a key, a class or a pid such as b.40 into the field at the top."));
+  if (page.is_key) return section(`The key ${wanted}`, count > 0 ? processTable(page.found) : soft(none(page, "It neither runs nor is stored.")));
+  if (count === 0) return section(`Search for ${wanted}`, soft(none(page, "There is no such process or key. A process may have ended long ago, since events are kept for a while only.")));
+  return section(`${number(count)} ${count === 1 ? "process fits" : "processes fit"} ${wanted}`, processTable(page.found));
 }
 
-function alive(one, allowed, now) {
+function alive(one, { allowed, at: now, nodes }) {
   const facts = [
     ["Does", doing(one)],
     ["Busy", percent(one.busy_ratio)],
@@ -50,8 +66,9 @@ function alive(one, allowed, now) {
     one.stack.length > 0 && [title("Stack", "the innermost call first"), text(one.stack.join("\n"))],
     waiting.length > 0 && [title("Queued messages"), text(waiting.map(([kind, count]) => `${number(count)} × ${kind}`).join("\n"))],
     one.ends.length > 0 && [title("Why it was restarted"), text(one.ends.toReversed().map(([at, why]) => `${clock(at)}  ${why}`).join("\n"))],
-    h("div", { class: "relations" }, relation("Links", one.links), relation("Monitors", one.monitors), relation("Monitored by", one.monitored_by), relation("Ancestors", one.ancestors)),
-    allowed.includes("trace") && tracePanel(one.pid),
+    h("div", { class: "relations" }, relation("Links", one.links, one, nodes), relation("Monitors", one.monitors, one, nodes), relation("Monitored by", one.monitored_by, one, nodes),
+      // Unlike a link or a monitor, an ancestor stays after its node has restarted.
+      relation("Ancestors", one.ancestors, one, [])),
   ];
 }
 
@@ -59,9 +76,14 @@ function dead(one) {
   const report = one.report?.data;
   return [
     h("p", { class: "note warn" }, report ? `It crashed at ${clock(one.report.at)}. ` : "It has ended. ",
-      (one.name ?? one.class) && link(to("process", { of: one.name ?? one.class }), `See what runs as ${one.name ?? one.class} now`)),
-    report && text(`${report.error}: ${report.text}\n${(report.stack ?? []).join("\n")}`),
+      (one.name ?? one.class) && link(to("process", { of: one.name ?? one.class }), `Search for ${one.name ?? one.class}`)),
+    report && text([`${report.error}: ${report.text}`, ...(report.stack ?? []), ...(report.causes ?? []).map((cause) => `Caused by ${cause}`)].join("\n")),
   ];
 }
 
-const relation = (name, pids) => pids?.length > 0 && h("div", {}, title(name), h("p", {}, pids.map((one) => [/@.*\.\d+$/.test(one ?? "") ? pid(one) : one, " "])));
+const placeOf = (text) => text.slice(0, text.lastIndexOf("."));
+
+function relation(name, others, own, nodes) {
+  const incarnation = (other) => (placeOf(other) === placeOf(own.pid) ? own : nodes.find((one) => one.node === placeOf(other)))?.incarnation;
+  return others?.length > 0 && h("div", {}, title(name), h("p", {}, others.map((one) => [/@.*\.\d+$/.test(one ?? "") ? pid(one, incarnation(one)) : one, " "])));
+}

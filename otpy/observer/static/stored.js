@@ -1,7 +1,7 @@
 // What the store of a horde has of a key.
 
 import { h } from "./dom.js";
-import { to } from "./address.js";
+import { toTask } from "./address.js";
 import { figures, link, soft, table, text, title } from "./parts.js";
 import { clock, duration, number, plural, shortKey } from "./words.js";
 
@@ -9,7 +9,7 @@ import { clock, duration, number, plural, shortKey } from "./words.js";
 export const storedKeys = ({ items, failed }, now) => [
   items.map((one) => h("section", { class: "wide", key: one.id },
     h("h1", {}, shortKey(one.key_label), soft(` ${one.class}, stored in the horde ${one.horde}`)), row(one, now, true))),
-  failed && h("p", { class: "note warn wide" }, `Stored keys may be missing: ${failed}.`),
+  failed && h("p", { class: "note warn wide", key: "store" }, `Stored keys may be missing: ${failed}.`),
 ];
 
 // The row of a running key. It includes the state if the process is silent.
@@ -28,17 +28,17 @@ const row = (one, now, withState) => [
   ]),
   one.error ? h("p", { class: "note warn" }, `This key is unreadable: ${one.error}.`) : withState && [title("Saved state"), text(one.state)],
   one.is_deleting && h("p", { class: "note" }, "This key is deleted when its tasks have ended."),
-  one.tasks?.length > 0 && tasks(one.tasks, now),
+  one.tasks?.length > 0 && tasks(one, now),
 ];
 
 const MAX_TASKS = 20;
 const TASK_COLUMNS = [["Task", { class: "main" }], ["Status"], ["Attempts", { class: "n" }], ["Next attempt", { class: "wrap" }], ["Last error", { class: "wrap whole" }]];
 
-const tasks = (all, now) => [
+const tasks = ({ tasks: all, horde, id }, now) => [
   title("Tasks", all.length > MAX_TASKS && `${MAX_TASKS} of ${number(all.length)}; otpy tasks lists all`),
   table(TASK_COLUMNS, all.slice(0, MAX_TASKS).map((one) => [
     one.id,
-    h("span", {}, h("b", {}, one.is_troubled ? link(to("tasks", { of: one.id }), one.name) : one.name), h("code", { class: "soft below" }, one.id)),
+    h("span", {}, h("b", {}, link(toTask(one.id, horde, id), one.name)), h("code", { class: "soft below" }, one.id)),
     h("span", { class: one.is_troubled ? "bad" : "" }, one.status),
     number(one.attempts),
     one.next_attempt == null ? soft("–") : moment(one.next_attempt, now),

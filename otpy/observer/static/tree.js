@@ -2,15 +2,14 @@
 
 import { h } from "./dom.js";
 import { change, here, to } from "./address.js";
-import { breakable, doing, failed, link, nodePick, osProcess, pid, soft, title } from "./parts.js";
-import { duration, number, plural, rate } from "./words.js";
+import { breakable, doing, link, nodePick, osProcess, pid, soft, title } from "./parts.js";
+import { duration, number, plural, rate, shortNode } from "./words.js";
 
 export function tree({ page, nodes }) {
-  return h("section", { class: "wide" }, h("h1", {}, "Supervision tree"), title("Node", nodePick(nodes, page.node, false)), failed(page.failed),
-    trees(page));
+  return h("section", { class: "wide" }, h("h1", {}, "Supervision tree"), title("Node", nodePick(nodes, page.node, false)), trees(page));
 }
 
-export const trees = (page) => h("div", { class: "sheet" }, page.items.length === 0 && h("p", { class: "empty" }, "This node has no supervisors, or cannot report them."), page.items.length > 0 && h("ul", { class: "tree" }, page.items.map((one) => branch(one, page))));
+export const trees = (page) => h("div", { class: "sheet" }, page.items.length === 0 && h("p", { class: "empty" }, page.answered.length > 0 ? "This node has no supervisors." : `The tree of ${shortNode(page.node)} is not known, because it does not answer.`), page.items.length > 0 && h("ul", { class: "tree" }, page.items.map((one) => branch(one, page))));
 
 function branch(one, page) {
   const children = page.branches[one.pid] ?? one.children;
@@ -21,7 +20,7 @@ function branch(one, page) {
   return h("li", { key: one.pid ?? one.id ?? one.class },
     h("div", { class: "row" },
       h("span", {}, closed && toggle(one.pid, Boolean(page.branches[one.pid]), name), label),
-      one.count > 1 ? h("span", {}) : pid(one.pid),
+      one.count > 1 ? h("span", {}) : pid(one.pid, page.incarnation),
       h("span", {}, about(one))),
     children?.length > 0 && h("ul", {}, children.map((child) => branch(child, page))));
 }
