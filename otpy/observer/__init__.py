@@ -11,7 +11,8 @@ Both need the extra ``otpy-actors[observer]``.
 You can leave ``otpy observer`` running. It joins the cluster as a hidden node, which affects no
 election, and it polls the nodes only while a page is open.
 
-Each page has its own URL. The lists show only the processes that run your code, so click
+Each page has its own URL. The URL of a pid never leads to another process, although a restarted
+node uses the same numbers again. The lists show only the processes that run your code, so click
 *Show otpy's own* if you want to see the others, such as the cron scheduler.
 
 Like ``otpy ls``, the observer warns you when a singleton has been running on two nodes for 5
@@ -27,7 +28,8 @@ horde. No other page sends a message to a process.
 The actions are "stop" (stop a process gracefully, or kill it), "trace" (show its messages),
 "log-level" (set a node's log level), "cron" (run, pause or resume an entry) and "tasks" (retry or
 discard saved tasks). The page asks for confirmation, and the node logs each action as a warning
-with the visitor's name.
+with the visitor's name. You get a warning before a stop that would end a whole supervision tree,
+and with it the node. A stop waits in the queue of a busy process, and you cannot take it back.
 
 On the page of tasks, click a count to list its tasks. With the action "tasks", you can retry or
 discard a single task, the tasks that you select, or all failed tasks of a function.

@@ -17,7 +17,8 @@ Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # the maximum number of warnings to show
 MANY_CRASHES = 3  # crashes per hour that count as a problem; fewer are only worth knowing
 FAILING_JOBS = ("cron_job_failing", "cron_single_runs_failing")
-SHARED_PROBLEMS = (*FAILING_JOBS, "horde_tasks")  # all nodes find these in the same database
+# All nodes find these problems in the same database.
+SHARED_PROBLEMS = (*FAILING_JOBS, "cron_job_missing", "cron_entry_unreadable", "horde_tasks")
 # Extracts the number of failures from a problem's text, because nodes report it in no other form.
 FAILURES = re.compile(r"(\d+) (?:times in a row|single runs)")
 

@@ -95,8 +95,7 @@ def test_obs_01_it_serves_https(observe, two, tmp_path):
 def test_obs_01_a_wrong_cookie_of_the_cluster_is_told_once(observe, two):
     one = observe(two, cookie="another cookie, also long")
     one.enter()
-    heading = next(one.stream("cluster"))["page"]["heading"]
-    assert heading in ("No node answers", "No node has been found")
+    assert next(one.stream("cluster"))["page"] is None
     one.process.send_signal(signal.SIGINT)
     told = one.ends()
     assert told.count("the cookie is refused; set OTPY_COOKIE") == 1

@@ -97,7 +97,9 @@ def test_a_page_with_a_fault_says_so_and_the_others_go_on(serve, two, monkeypatc
 def test_obs_02_a_trace_shows_the_messages_of_a_process(serve, two):
     port = serve(web.make(cookie=two.cookie, directory=two.directory))
     pid = two.call("a", shop.pid_of, "orders")
-    with request(port, f"/ops/live/trace?of={pid}&match=gold", "trace") as answer:
+    incarnation = first(request(port, "/ops/live/events", "read"))["nodes"][0]["incarnation"]
+    path = f"/ops/live/trace?of={pid}&incarnation={incarnation}&match=gold"
+    with request(port, path, "trace") as answer:
         eventually(lambda: f"traces {pid} ('orders')" in two.logs("a"))
 
         eventually(lambda: two.call("a", shop.is_traced, "orders"))
@@ -120,7 +122,7 @@ def test_obs_02_a_trace_ends_though_its_page_closes_before_it_begins(monkeypatch
             closed.set()
 
     async def visit():
-        page = asyncio.ensure_future(anext(application._traced(nullcontext(), "", "", "ada")))
+        page = asyncio.ensure_future(anext(application._traced(nullcontext(), {}, "ada")))
         await asyncio.to_thread(asked.wait, 60)
         page.cancel()
         await asyncio.wait({page})

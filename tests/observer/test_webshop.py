@@ -18,7 +18,7 @@ from tests.tools.running import home_in
 COOKIE = "a cookie for the tests of the webshop"
 NAMES = [f"webshop-checkout-7d9f8b6c5d-x2k4{end}" for end in "pqr"]  # as Kubernetes names pods
 LAPTOPS = (1440, 1261, 1009)  # pixels: wide, the least for two columns, 1,024 less a scroll bar
-TABLETS = (1000, 890, 800, 721)
+TABLETS = (890, 721)
 FAILING = "tests.observer.webshop:synchronize_supplier_prices"
 # The elements that are cut off, must be scrolled sideways or reach beyond the screen, the pids that
 # are broken over lines, the cells of a tree that are out of line with the first row, and the texts

@@ -36,7 +36,7 @@ function draw() {
   update(header, [
     h("a", { class: "brand", href: to("cluster") }, h("img", { src: "static/icon.svg", width: 22, height: 22, alt: "" }), "otpy"),
     h("nav", { "aria-label": "Pages" }, Object.entries(PAGES).map(([one, text]) => link(to(one), text, { key: one, "aria-current": one === name ? "page" : null }))),
-    h("form", { class: "find", role: "search", onsubmit: find }, h("input", { name: "of", type: "search", placeholder: "Find a process or key", "aria-label": "Find a process: its name, key, class or pid", "aria-keyshortcuts": "/" }), h("kbd", { "aria-hidden": "true" }, "/")),
+    h("form", { class: "find", role: "search", onsubmit: find }, h("input", { name: "of", type: "search", placeholder: "Process or key", "aria-label": "Find a process: its name, key, class or pid", "aria-keyshortcuts": "/" }), h("kbd", { "aria-hidden": "true" }, "/")),
     h("span", { class: "live", role: "status" }, state()),
   ]);
   main.classList.toggle("old", old && data !== null);
