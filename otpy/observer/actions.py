@@ -10,13 +10,13 @@ from otpy.observer.texts import node_of
 NO_ANSWER = "the node does not answer"
 UNKNOWN_ACTION = "the node runs an older version, which does not support this"
 UNCONFIRMED = "It is not known whether it was done, because {}."
-# How a node begins its report of a request that it has passed on, and that is still waiting.
+# How a node begins its report of a request that it has passed on, and that may still be done.
 STILL_WAITING = {
     "it did not end within": (
         "The stop is queued. The process stops when its callback returns, after any messages that "
         "were already waiting."
     ),
-    "its Cron has not answered": "The request is queued, because its Cron is busy.",
+    "its Cron has not answered": UNCONFIRMED.format("its Cron has not answered in time"),
 }
 Result = dict[str, Any]
 

@@ -39,7 +39,7 @@ function list(page) {
   const section = (heading, ...rest) => h("section", { class: "wide" }, h("h1", {}, heading), rest);
   const [count, wanted] = [page.found.length, shortKey(page.text)];
   if (!page.text) return section("Find a process", soft("Type a name, a key, a class or a pid such as b.40 into the field at the top."));
-  if (page.is_key) return section(`The key ${wanted}`, count > 0 ? processTable(page.found) : soft(none(page, "It neither runs nor is stored.")));
+  if (page.is_key) return section(`The key ${wanted}`, count > 0 ? processTable(page.found) : soft(none(page, "No process and no stored key was found for it.")));
   if (count === 0) return section(`Search for ${wanted}`, soft(none(page, "There is no such process or key. A process may have ended long ago, since events are kept for a while only.")));
   return section(`${number(count)} ${count === 1 ? "process fits" : "processes fit"} ${wanted}`, processTable(page.found));
 }
