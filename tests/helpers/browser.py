@@ -151,7 +151,7 @@ class Browser:
         place = self.wait(
             f"(() => {{ const one = {find}; if (!one || one.disabled) return null;"
             " one.scrollIntoView({block: 'center', behavior: 'instant'});"
-            " const box = one.getBoundingClientRect();"
+            " const box = one.getClientRects()[0];"  # a link may be broken over lines
             " return [box.x + box.width / 2, box.y + box.height / 2]; })()"
         )
         self.click_at(place, count)
