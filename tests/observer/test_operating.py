@@ -66,7 +66,7 @@ def test_a_filter_that_shows_is_applied(page, call, name):
     assert page.run(f"[{FILTER}, location.search]") == ["", ""]
     page.run("history.back()")
     page.wait(f"{FILTER} === 'nothing like it'")
-    page.wait("!document.querySelector('main a.pid, main .events, main td .act[aria-label^=Run]')")
+    page.wait("!document.querySelector('main :is(a.pid, .events, .runs, .ticked)')")
 
 
 def test_a_kind_of_event_that_shows_is_applied(page):

@@ -74,14 +74,14 @@ def test_the_pages_while_one_node_and_then_none_answers(page, observe, cluster, 
     for name in ("names", "events", "cron", "tasks", "process"):
         page.visit(name, match="missing", of="missing" * (name == "process"))
         assert "a does not answer." in page.text(), name
-        assert NOTHING_FOUND in page.text(), name
+        page.wait_text(NOTHING_FOUND)
 
     nodes.stop("b")
     page.wait_heading("No node answers")
     subjects = [("process", {"of": "ann"}), ("tasks", {"of": id_}), ("cron", {"of": "prices"})]
     for name, query in [*((name, {}) for name in PAGES), *subjects]:
         page.visit(name, **query)
-        assert page.text("h1") == "No node answers", name
+        page.wait_heading("No node answers")
         assert page.text(".live") == "✕ no node answers"
 
 
