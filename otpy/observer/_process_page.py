@@ -39,7 +39,7 @@ def _key(poll: Poll, query: Mapping[str, str]) -> Data:
     stored = merged_stored(asked.result())
 
     def is_meant(one: Data) -> bool:
-        return one["key_label"] == label and one["class"] == query.get("class")
+        return (one["key_label"], one["class"]) == (label, query.get("class"))
 
     stored["items"] = [
         x for x in stored["items"] if is_meant(x) and x["horde"] == query.get("horde")

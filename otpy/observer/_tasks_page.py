@@ -125,8 +125,8 @@ def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) ->
             errors.append(str(error))
             continue
         if order.get("most", "").isdecimal() and len(found) > int(order["most"]):
-            error = f"more tasks have failed meanwhile, and there are {len(found):,} now"
-            return {"done": False, "error": error}
+            reason = f"more tasks have failed meanwhile, and there are {len(found):,} now"
+            return {"done": False, "error": reason}
         ids -= {task["id"] for task in found}
         results += horde.change(how, found, asker)
     total = len(results) + len(ids)

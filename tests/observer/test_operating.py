@@ -72,10 +72,10 @@ def test_a_filter_that_shows_is_applied(page, call, name):
 def test_a_kind_of_event_that_shows_is_applied(page):
     page.visit("events")
     select = "document.querySelector('main select')"
-    for _ in range(2):
-        page.run(f"{select}.value = 'node_up'; {select}.dispatchEvent(new Event('change'))")
-        page.click("Events", "nav")
-        assert page.run(f"{select}.value") == ""
+    for kind in ("node_up", ""):
+        page.run(f"{select}.value = '{kind}'; {select}.dispatchEvent(new Event('change'))")
+    page.visit("events", event="node_up")
+    assert page.run(f"{select}.value") == "node_up"
 
 
 def test_no_task_can_be_chosen_until_the_list_fits_its_filter(page, call):
