@@ -135,10 +135,10 @@ that runs on a copy of the database cannot join production. A cluster's name, on
 no security boundary, because any application with access to the table can use any name.
 
 Nodes accept only rows that are signed with their cookie. They do not use the file
-``~/.otpy/cookie`` for this, so set ``OTPY_COOKIE`` or ``OTPY_COOKIE_FILE``. If a row with another
-cookie, or with none, was renewed in the last 10 seconds, a starting node waits for it to expire.
-If the row is renewed instead, its node is alive, and the start fails. The rows of scripts and
-commands do not count, because they run no jobs.
+``~/.otpy/cookie`` for this, so set ``OTPY_COOKIE`` or ``OTPY_COOKIE_FILE``. A starting node
+watches the rows that have another cookie, or none, for up to 10 seconds. If such a row is renewed,
+its node is alive, and the start fails. The rows of scripts and commands do not count, because they
+run no jobs. Nor does a node refuse to start if the test kit has made its cookie.
 
 A new node normally connects to the listed nodes in a fraction of a second. If one does not answer,
 for example because its host has just lost power, the start goes on after at most 15 seconds (the

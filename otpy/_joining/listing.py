@@ -14,18 +14,19 @@ import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
+from itertools import count
 
 from msgspec.structs import asdict, replace
 
-from otpy._joining.meeting import READ_INTERVAL, Meeting
-from otpy._joining.roster import KEPT_TIME, Apart, Roster, Row, proof_of
+from otpy._joining.meeting import READ_INTERVAL, RENEWAL_TIME, Meeting
+from otpy._joining.roster import FRESH_TIME, KEPT_TIME, Apart, Roster, Row, proof_of
 from otpy._joining.table import NodeTable, is_stopped_within, patiently
 from otpy._system import clocks
 from otpy.distribution._causes import misleading_name
 from otpy.distribution._listing import KEY_REFUSED
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution._releases import IncompatibleNodeError
-from otpy.distribution.cookie import signing_key
+from otpy.distribution.cookie import TEST_PREFIX, signing_key
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.strategies import OnFound
 from otpy.distribution.transport import Transport
@@ -70,6 +71,7 @@ class TableListing:
         self.secret, self.key = new_key_pair()
         self.table = table
         self._until = until
+        self._is_of_test = cookie.startswith(TEST_PREFIX)  # parallel tests may share a database
         self._proof = partial(proof_of, cluster=table.cluster, signing_key=signing_key(cookie))
         # For each unknown public key, the callbacks of the handshakes that wait for a decision.
         self._unknown: dict[str, list[Answer]] = {}
@@ -134,7 +136,8 @@ class TableListing:
             self._other_schemas = self.table.other_schemas()
         else:
             patiently(self.table.close_to_api, self._until)
-        if not self.mesh.hidden:
+        minds_strangers = not (self.mesh.hidden or self._is_of_test)
+        if minds_strangers:
             self._outwait_strangers()
         patiently(self._renew, self._until)
         meeting = None
@@ -142,8 +145,8 @@ class TableListing:
             meeting = Meeting(self.mesh, lambda: self.roster, self._wanted.set)
         start_thread(self.thread)
         self.mesh.wire.soon(self._on_read)
-        if not self.mesh.hidden and (strangers := self.roster.strangers()):
-            raise self._refusal(strangers)  # they are starting at the same moment
+        if minds_strangers and (fresh := [row for row in self.roster.strangers if row.is_fresh]):
+            raise self._refusal(fresh)  # they are starting at the same moment
         missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]
         if late and not (self.mesh.hidden or self.mesh.releases.conflict):
@@ -153,20 +156,23 @@ class TableListing:
         self.is_starting = False
 
     def _outwait_strangers(self) -> None:
-        """Return once no service with another cookie has a fresh row. Raises ``NodeError``.
+        """Return once the services with another cookie are known to be dead. Raises ``NodeError``.
 
-        Only a renewal tells a live node from one that has just been killed. This node has no row
-        yet, so a node with a wrong cookie does not keep the right ones from starting.
+        Only a renewal shows that a node is alive: a killed one leaves a fresh row, and after an
+        outage of the database all rows are stale. This node has no row yet, so a node with a wrong
+        cookie does not keep the right ones from starting.
         """
         ages: dict[str, float] = {}
-        while True:
+        for turn in count():
             patiently(self._read, self._until)
-            strangers = self.roster.strangers()
-            if not strangers:
+            strangers = self.roster.strangers
+            if live := [row for row in strangers if row.age < ages.get(row.key, 0.0)]:
+                raise self._refusal(live)
+            waited, fresh = turn * READ_INTERVAL, [row for row in strangers if row.is_fresh]
+            if not strangers or (waited >= RENEWAL_TIME and not fresh):
                 return
-            live = [row for row in strangers if row.age < ages.get(row.key, 0.0)]
-            if live or clocks.monotonic() > self._until or is_stopped_within(READ_INTERVAL):
-                raise self._refusal(live or strangers)
+            if waited > 2 * FRESH_TIME or is_stopped_within(READ_INTERVAL):
+                raise self._refusal(fresh or strangers)  # as in a crash loop, with ever new rows
             ages = {row.key: row.age for row in strangers}
 
     def _refusal(self, strangers: list[Row]) -> NodeError:

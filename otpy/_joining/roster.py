@@ -62,6 +62,15 @@ def proof_of(row: Row, cluster: str, signing_key: bytes) -> str:
     return hmac.digest(signing_key, signed.encode(), "sha256").hex()
 
 
+def _refusal(row: Row, proof: Callable[[Row], str]) -> str | None:
+    """Return why a row's node is not admitted, or None if it is."""
+    if row.format > FORMAT:
+        return "it runs a later version of otpy; upgrade this node"
+    if hmac.compare_digest(row.proof.encode(), proof(row).encode()):
+        return None
+    return OTHER_COOKIE if row.proof else NO_COOKIE
+
+
 class Roster:
     """The other nodes, according to the rows that were read at the time ``read_at``."""
 
@@ -72,19 +81,20 @@ class Roster:
         self.keys: set[str] = set()  # the public keys that may connect
         self.peers: dict[str, Row] = {}  # the rows that may be dialed, by name
         self.services: list[Row] = []  # all running services, even those that may not be dialed
+        self.strangers: list[Row] = []  # the services that are not admitted, also with stale rows
         self.obstacles: dict[str, str] = {}  # why a row may not be dialed, by its key
         places = {me.place}
         by_age = sorted(rows, key=lambda row: row.age)
         for row in by_age[:MAX_NODES]:
             if row.key == me.key or wrong(row) or not KEY.fullmatch(row.key):
                 continue
-            if row.is_fresh and not (row.script or row.hidden):
+            is_service = not (row.script or row.hidden)
+            if is_service and row.is_fresh:
                 self.services.append(row)
-            if row.format > FORMAT:
-                self.obstacles[row.key] = "it runs a later version of otpy; upgrade this node"
-                continue
-            if not hmac.compare_digest(row.proof.encode(), proof(row).encode()):
-                self.obstacles[row.key] = OTHER_COOKIE if row.proof else NO_COOKIE
+            if refusal := _refusal(row, proof):
+                self.obstacles[row.key] = refusal
+                if is_service:
+                    self.strangers.append(row)
                 continue
             self.keys.add(row.key)
             if row.name == me.name or row.name in self.peers:
@@ -101,10 +111,6 @@ class Roster:
         self.listed = {
             row.name for row in (*self.peers.values(), *by_age[MAX_NODES:]) if not row.hidden
         }
-
-    def strangers(self) -> list[Row]:
-        """Return the running services that are not admitted."""
-        return [row for row in self.services if row.key not in self.keys]
 
     def running(self) -> list[Row]:
         """Return the rows to dial: services before scripts, and then the latest writes first."""

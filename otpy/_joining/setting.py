@@ -22,7 +22,7 @@ from otpy._system.sockets import plain_host, source_address
 from otpy.cluster.options import NodeOptions
 from otpy.distribution._listing import NoDatabase, is_none
 from otpy.distribution._machines.dialing import bare
-from otpy.distribution.cookie import MAKE_COOKIE, cookie_of
+from otpy.distribution.cookie import MAKE_COOKIE, cookie_for_test, cookie_of
 from otpy.distribution.start import MeshOptions, _is_all
 from otpy.distribution.strategies import Here, OpenDirectory
 from otpy.runtime._test_program import is_test_program
@@ -41,7 +41,7 @@ NO_COOKIE = (
     f"{SETTING} names a database, so the cluster needs a cookie. Give all its nodes and commands "
     f"the same secret in OTPY_COOKIE. If it has none yet, make one with: {MAKE_COOKIE}"
 )
-TEST_COOKIE = secrets.token_hex(32)  # shared by the nodes in an OS process that runs tests
+TEST_COOKIE = cookie_for_test()  # shared by the nodes in an OS process that runs tests
 LOOPBACK = "127.0.0.1"
 # These addresses are used to find this host's address on the default route. They are reserved for
 # documentation, so no more specific route should match them.

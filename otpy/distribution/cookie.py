@@ -23,11 +23,17 @@ from otpy.terms.secrets import trimmed
 
 COOKIE_VARIABLES = ("OTPY_COOKIE", "OTPY_COOKIE_FILE")
 MIN_LENGTH = 20  # characters
+TEST_PREFIX = "otpy-test-"  # begins the cookies that otpy makes for tests
 MARK = "\ufeff"  # the byte-order mark that editors put before a text
 _CURVE, _GOSSIP, _ROWS = b"otpy curve key 1", b"otpy gossip key 1", b"otpy nodes key 1"
 GIVE_COOKIE = "give cookie=, or set OTPY_COOKIE for a web worker"
 MAKE_COOKIE = 'python -c "import secrets; print(secrets.token_hex(32))"'
 OR_REMOVE = "or remove it: a new one is made, which nodes with the old cookie refuse"
+
+
+def cookie_for_test() -> str:
+    """Return a new cookie for the nodes of a test."""
+    return TEST_PREFIX + secrets.token_hex(32)
 
 
 def secret_key(cookie: str) -> bytes:

@@ -9,7 +9,6 @@ The node stops. Any error in these steps fails the test.
 import asyncio
 import contextlib
 import inspect
-import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
 from functools import wraps
@@ -163,9 +162,10 @@ def _start_node(options: dict[str, Any] | None) -> Node:
         global_.start(node)
         return node
     from otpy.cluster.start import start_node  # most tests need no mesh
+    from otpy.distribution.cookie import cookie_for_test
 
     # Unless the test asks for it, the node neither finds nor admits the user's other nodes.
-    defaults: dict[str, Any] = {"cookie": secrets.token_hex(32)}
+    defaults: dict[str, Any] = {"cookie": cookie_for_test()}
     if options.get("directory") is None and options.get("network") is None:
         defaults["discovery"] = []
     node = start_node(name, **(defaults | options))

@@ -12,7 +12,6 @@ can query both sides of a netsplit, and a node that is cut off from all others.
 """
 
 import os
-import secrets
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine, Iterable
@@ -24,7 +23,7 @@ from otpy._system.forks import register_at_fork
 from otpy.cluster.options import PerNode, for_each_node, full_name
 from otpy.distribution._listing import is_none
 from otpy.distribution.codec import encode
-from otpy.distribution.cookie import check_cookie
+from otpy.distribution.cookie import check_cookie, cookie_for_test
 from otpy.erpc import LOST, Outcome, _value_of
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.defaults import NET_TICKTIME
@@ -617,7 +616,7 @@ def _take_cookie() -> str:
     try:
         return FREE_COOKIES.pop()
     except IndexError:
-        return secrets.token_hex(32)
+        return cookie_for_test()
 
 
 def _short(number: int) -> str:

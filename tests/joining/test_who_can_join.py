@@ -2,15 +2,18 @@
 
 import re
 import shlex
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from otpy import NodeError, node
 from otpy._joining.listing import TableListing
 from otpy._joining.roster import FRESH_TIME
+from otpy.distribution.transport import Timings
 from tests.across.docs.output import shows
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.waiting import until
 from tests.joining.databases import each_store
 
 COOKIE, OTHER = "a cookie that the database never sees", "the cookie of a laptop"
@@ -116,6 +119,26 @@ def test_the_row_of_a_killed_node_without_a_cookie_only_delays_the_start(db):
     )
     db.service(cookie=COOKIE)
     assert "old@gone" in db.names(f"seen_at < now() - interval '{FRESH_TIME} s'")
+
+
+def test_a_live_node_counts_although_an_outage_has_made_its_row_stale(db):
+    db.timings = Timings(row_interval=3600.0)
+    production = db.service(cookie=COOKIE)
+    db.sql("UPDATE otpy_nodes SET seen_at = seen_at - INTERVAL '1' MINUTE")
+    listing = production.router.listing
+    with ThreadPoolExecutor() as pool:
+        start = pool.submit(db.service, cookie=OTHER)
+        readers = f"datname = '{db.name}' AND query LIKE '%ABS(%' AND pid <> pg_backend_pid()"
+        until(lambda: len(db.sql(f"SELECT 1 FROM pg_stat_activity WHERE {readers}")) == 2)
+        listing.table.write(listing._me)
+        with pytest.raises(NodeError, match="it has another cookie"):
+            start.result()
+
+
+def test_parallel_tests_may_share_a_database(db, cluster):
+    db.service()
+    first, second = cluster(1, cluster=db.url), cluster(1, cluster=db.url)
+    assert first.call("a", node.list_) == second.call("a", node.list_) == []
 
 
 def test_of_two_cookies_that_start_at_the_same_moment_one_is_refused(db, monkeypatch):
