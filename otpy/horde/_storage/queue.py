@@ -47,17 +47,20 @@ class TableQueue:
         """Wait for the node's first connection to the database. Raises only ``ExposedTable``.
 
         A horde starts in an outage too, because each later connection makes the same check.
+        A silent database delays only the first horde of a node.
         """
-        if not self.table.may_be_exposed or self.workers.has_begun:
+        of_node = self.node.own(WorkersByDatabase)
+        if not self.table.may_be_exposed or self.workers.has_begun or of_node.has_waited_in_vain:
             return
+        until = self.node.clock.now() + TIMEOUT
         job = Job(Table.connect)
         try:
-            job.wait(partial(self.submit, "query", [job]), self.node.clock.now() + TIMEOUT)
+            job.wait(partial(self.submit, "query", [job]), until)
         except ExposedTable:
             self.close()
             raise
-        except StoreError:
-            pass  # the waker reports it
+        except StoreError:  # the waker reports it
+            of_node.has_waited_in_vain = self.node.clock.now() >= until
         self.workers.has_begun = True
 
     def query(self, function: Callable[[Table], T]) -> T:

@@ -330,6 +330,7 @@ class WorkersByDatabase:
     def __init__(self) -> None:
         self._lock = RLock()
         self._shared = WeakValueDictionary[Hashable, Workers]()
+        self.has_waited_in_vain = False  # True once a database has not answered a horde's start
 
     def get(self, node: Node, database: Hashable) -> Workers:
         """Return the workers for a ``Table.database``."""
