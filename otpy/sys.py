@@ -43,9 +43,9 @@ list or a tuple stays visible, because no name marks it as a secret. A field cal
 stays visible if its value is a UUID or an int, not a string.
 
 A crash report has the state, the mailbox and the process dictionary only if otpy's logger is
-enabled for ``DEBUG``. The same goes for a callback's invalid result, which is often the state;
-other texts show only its type. The last message is always in the report, and a supervisor may log
-a child's start argument unless the class has ``hide_state=True``.
+enabled for ``DEBUG``. The same goes for a callback's invalid result, and for a child's start
+argument unless that is a str, an int or a function, because both are often the state. The last
+message is always in the report.
 
 A record's ``otpy_report`` holds only scalars and redacted text, so a JSON formatter may copy it.
 In tests, the fixture ``capture_reports`` gives you the values themselves.

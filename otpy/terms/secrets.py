@@ -31,14 +31,15 @@ _HINTS = (
     *("endpoint", "address", "server", "netloc", "failing row"),
 )
 # The patterns are compiled on first use, by ``re``, because many programs never need them.
-_ANYWHERE = r"(?:password|secret|private[_-]?key)"  # the other words count only at a name's end
+_ANYWHERE = r"(?:password|secret|private[_. -]?key)"  # the other words count only at a name's end
 _PASSWORD = rf"(?:{_ANYWHERE}[\w-]{{0,40}}+|passwd|passphrase|pwd)"
 _SECRET = rf"(?:{_PASSWORD}|token|cookie|(?:api|access)[_-]?key|authorization)"
-_NAMED = rf"""{_ANYWHERE}[\w-]{{0,40}}+(?:['"]: |=)"""
+_NAMED = rf"""{_ANYWHERE}(?:[^'"\n]{{0,40}}+['"]: |[\w-]{{0,40}}+=)"""
 _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server|netloc)"
 # No group has a possessive quantifier, because Python before 3.11.5 matches those wrongly.
 _QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*)(?P=quote)"""
-_LITERAL = rf"""(?<![\w'"\\-])(?P<name>['"]?[\w-]++(?:['"]: ?|=))?(?P<bytes>b?){_QUOTED}"""
+_KEY = r"""(?:['"]?[\w-]++(?:['"]: ?|=)|b?['"][\w\[\]./ -]{1,80}+['"]: ?)"""
+_LITERAL = rf"""(?<![\w'"\\-])(?P<name>{_KEY})?(?P<bytes>b?){_QUOTED}"""
 _SCHEME = r"(?:://|(?<=postgres)[:/]{1,4}|(?<=postgresql)[:/]{1,4}|(?<=http):/|(?<=https):/)"
 _NEEDS_NO_USER = r"(?:https?|rediss?|valkeys?|sentinels?)://"  # a secret may stand in its place
 _USER = r"[^\s:/\[]{0,256}+"
@@ -86,16 +87,18 @@ def is_secret(name: object, value: object) -> bool:
 
     Under a name such as ``token`` only a string is, because a fencing token is a number.
     """
+    if type(name) is bytes:
+        name = name[:LONGEST_SECRET].decode("latin-1")
     if type(name) is not str or value is None or type(value) is bool:
         return False
-    if type(value) is str:
+    if type(value) is str or type(value) is bytes:
         return bool(value) and is_secret_name(name)
     return re.search(_ANYWHERE, name.lower()) is not None
 
 
-def names_unquoted_secret(text: str) -> bool:
-    """Return whether a ``repr`` has a secret that is no string, whose end ``redacted`` may miss."""
-    return re.search(rf"""{_NAMED}(?!b?['"]|none\b|true\b|false\b)""", text.lower()) is not None
+def may_name_secret(text: str) -> bool:
+    """Return whether a ``repr`` may have a secret key or field that ``redacted`` would miss."""
+    return re.search(rf"""{_ANYWHERE}|{_SECRET}['"]: """, text.lower()) is not None
 
 
 def up_to_nested_secret(text: str) -> str:

@@ -35,7 +35,7 @@ from otpy.terms.secrets import (
     HIDDEN,
     LONGEST_SECRET,
     is_secret,
-    names_unquoted_secret,
+    may_name_secret,
     redacted,
     redacted_address,
     redacted_value,
@@ -60,7 +60,8 @@ UNSHOWN = "<a value that cannot be shown>"
 # These begin the exit reasons that hold the invalid result of a callback.
 BAD_RESULTS = (
     *("bad_return_value", "bad_return_from_init", "bad_return_from_state_function"),
-    "bad_state_enter_return_from_state_function",
+    *("bad_state_enter_return_from_state_function", "bad_action_from_state_function"),
+    *("bad_state_enter_action_from_state_function", "bad_reply_action_from_state_function"),
 )
 
 # Python adds advice or other lines to the text of these exceptions.
@@ -123,7 +124,7 @@ def _written(value: Any, most: int, redacting: bool) -> str:
 
 def _has_hidden_parts(text: str) -> bool:
     """Return whether a ``repr`` may show a part of its value that only ``_Writer`` can hide."""
-    return any(word in text for word in BAD_RESULTS) or names_unquoted_secret(text)
+    return any(word in text for word in BAD_RESULTS) or may_name_secret(text)
 
 
 def is_bad_result(reason: Any) -> bool:

@@ -134,6 +134,22 @@ def test_a_state_that_is_returned_by_mistake_shows_only_its_type():
         checked_result("apply", {"card": CARD})
 
 
+def test_data_that_is_returned_as_an_action_shows_only_its_type(caplog):
+    error = crash(Machine, gen_statem.KeepStateAndData)
+    assert "bad_action_from_state_function" in caplog.text
+    assert CARD not in f"{error} {caplog.text} {copies(caplog.records)}"
+
+
+@pytest.mark.parametrize("level", [logging.INFO, logging.DEBUG])
+def test_a_start_argument_needs_the_level_debug(level, caplog):
+    caplog.set_level(level, "otpy")
+    top = supervisor.start_link([(Server, {"card": CARD})])
+    process.exit(process.whereis("subject"), "kill")
+    eventually(lambda: caplog.text.count("Server.start_link(") == 3)
+    supervisor.stop(top)
+    assert (CARD in caplog.text + copies(caplog.records)) == (level == logging.DEBUG)
+
+
 @dataclass
 class Account:
     password_history: list[str]
@@ -151,6 +167,13 @@ def test_a_name_that_contains_one_of_three_words_marks_a_secret(name):
         assert SECRET not in shown({name: value})
     for text in ("{}={}", "https://host/?{}={}&a=1", "run --{} {}", "Login({}='{}')"):
         assert SECRET not in redacted(text.format(name, SECRET))
+
+
+@pytest.mark.parametrize("key", ["db.password", "user[password]", "secret key", b"password"])
+def test_the_key_of_a_secret_may_have_any_characters(key):
+    for value in (SECRET, [SECRET]):
+        assert shown({key: value, "plan": "gold"}) == repr({key: "***", "plan": "gold"})
+    assert SECRET not in redacted(f"bad form { ({key: SECRET}) }")
 
 
 def test_a_nested_secret_hides_no_more_than_it_must():

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from math import inf
-from types import MethodType
+from types import FunctionType, MethodType
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -54,6 +54,7 @@ from otpy.runtime.reports import (
     name_of,
     reason_of,
     shown_reason,
+    unless_debug,
     with_report,
 )
 from otpy.terms.errors import (
@@ -81,13 +82,14 @@ from otpy.terms.reasons import (
 )
 from otpy.terms.secrets import HIDDEN_STATE
 from otpy.terms.texts import shown, unwound
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_tuple, type_of
 
 # Reports of a supervisor about its children, worded as in Elixir (logger ``otpy.supervisor``).
 #
 # Progress reports have level info. Each record carries its data in ``record.otpy_report``.
 
 LOG = logger("otpy.supervisor")
+IDENTIFYING = (str, int, bool, type(None), FunctionType)  # the arguments that every level shows
 ORPHANS_TIMEOUT = 1.0  # seconds that a start waits at most for orphans that hold the child's name
 CHILDREN_AT_ONCE = 100  # children that are handled before other processes may run
 LOST_TERM_PAUSE = 0.1  # seconds for which a slow child delays the next one after a lost term
@@ -205,21 +207,18 @@ def _log(
     with Reporting(current().pid):
         me = current()
         spec: ChildSpec = child.spec
-        function, args = spec.start
-        given = HIDDEN_STATE if hides_arguments((spec.start, extra)) else arguments((*extra, *args))
-        start = f"{function_name(function)}({given})"
+        is_debug = LOG.isEnabledFor(logging.DEBUG)
         pid: Any = ("restarting", child.pid) if child.pid and child.restarting else child.pid
         name = function_name(child.id) if isinstance(child.id, type) else shown(child.id)
         lines = [f"Child {name} of Supervisor {_shown_name(me)} {what}", *more]
-        shows_start = more or level < logging.ERROR or LOG.isEnabledFor(logging.DEBUG)
-        if shows_start:
+        if more or level < logging.ERROR or is_debug:
             if pid is not None:
                 lines.append(f"Pid: {pid!r}")
-            lines.append(f"Start Call: {start}")
+            lines.append(f"Start Call: {_start_call(spec, extra, shows_data=is_debug)}")
         shutdown = (
             "infinity" if spec.shutdown_timeout is None else spec.shutdown or spec.shutdown_timeout
         )
-        if LOG.isEnabledFor(logging.DEBUG):
+        if is_debug:
             lines += [
                 f"Restart: {spec.restart!r}",
                 f"Shutdown: {shutdown!r}",
@@ -232,14 +231,24 @@ def _log(
             "supervisor": me.name or reports_as(me) or me.pid,
             "child": child.id,
             "pid": pid,
-            "start": start,
+            "start": _start_call(spec, extra, shows_data=True),
             "restart": spec.restart,
             "shutdown": shutdown,
             "type": spec.type,
         }
-        LOG.log(
-            level, "\n".join(lines), extra=with_report(report, () if shows_start else ("start",))
-        )
+        LOG.log(level, "\n".join(lines), extra=with_report(report, unless_debug(LOG, "start")))
+
+
+def _start_call(spec: ChildSpec, extra: tuple[Any, ...], shows_data: bool) -> str:
+    """Return the call that starts a child. A record in it is often the child's state."""
+    function, args = spec.start
+    if hides_arguments((spec.start, extra)):
+        given = HIDDEN_STATE
+    elif shows_data:
+        given = arguments((*extra, *args))
+    else:
+        given = ", ".join(shown(x) if type_of(x) in IDENTIFYING else "..." for x in (*extra, *args))
+    return f"{function_name(function)}({given})"
 
 
 # Telemetry events of a supervisor about its children.
