@@ -20,6 +20,7 @@ from otpy.observer.threads import begin
 Data = dict[str, Any]
 MAX_LISTED = 100  # the maximum number of tasks that the page lists
 MAX_UNREADABLE = 3  # the maximum number of unreadable keys that the page reports for each horde
+SHORTEST_ID = 8  # characters of an id in a filter; a short key would fit random ids by chance
 DONE = {"retry": "retried", "discard": "discarded"}
 
 
@@ -100,8 +101,11 @@ def _fits(task: Data, query: Mapping[str, str]) -> bool:
         return False
     if any(query.get(name) not in (None, "", task[name]) for name in ("horde", "function")):
         return False
-    text = " ".join(task[name] or "" for name in ("id", "name", "class", "key_label", "last_error"))
-    return query.get("match", "").lower() in text.lower()
+    match = query.get("match", "").lower()
+    if len(match) >= SHORTEST_ID and task["id"].startswith(match):
+        return True
+    text = " ".join(task[name] or "" for name in ("name", "class", "key_label", "last_error"))
+    return match in text.lower()
 
 
 def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) -> Data:

@@ -94,7 +94,7 @@ def test_a_key_shows_its_tasks(page, observe, cluster, tmp_path):
     page.open(observe(nodes).link)
     page.wait_text("Busiest processes")
     search(page, "ann")
-    for text in (id_, "the <b>bank</b> does not answer", "pending", "20 of 22", "--retry ID"):
+    for text in (id_, "the <b>bank</b> does not answer", "pending", "20 of 22", "otpy tasks"):
         page.wait_text(text)
     assert "visa" not in page.run("document.body.innerText")
     page.picture(tmp_path / "tasks.png")

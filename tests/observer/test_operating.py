@@ -13,6 +13,8 @@ from tests.tools import mail_shop
 
 IS_OPEN = "document.querySelector('dialog').open"
 FILTER = "document.querySelector('.filter').value"
+DISCARD_ALL = "document.querySelector('[aria-label^=Discard][aria-label$=send_mail]')"
+TASKS_OF_EVE = "document.querySelectorAll('[aria-label^=Select][aria-label$=\" of eve\"]').length"
 FOCUSED = "document.activeElement.innerText"
 
 
@@ -99,14 +101,32 @@ def test_no_task_can_be_chosen_until_the_list_fits_its_filter(page, call):
 
 def test_tasks_that_fail_while_the_dialog_is_open_are_not_discarded(page, call):
     call(mail_shop.mail, ["eve"])
-    page.visit("tasks", match="eve")
-    page.wait_text("Select all 1")
-    page.run("document.querySelector('[aria-label^=Discard][aria-label$=send_mail]').click()")
+    page.visit("tasks", function="send_mail")
+    page.wait(f"{TASKS_OF_EVE} === 1")
+    page.run(f"{DISCARD_ALL}.click()")
     page.wait(IS_OPEN)
     call(mail_shop.mail, ["eve"], 5)
-    page.wait_text("Select all 6")
+    page.wait(f"{TASKS_OF_EVE} === 6")
     page.click("Discard", "dialog")
     page.wait_text("It was not done: more tasks have failed meanwhile")
+
+
+def test_a_filter_leaves_no_button_for_the_tasks_that_it_hides(page, call):
+    call(mail_shop.mail, ["kim"])
+    page.visit("tasks", function="send_mail", match="kim")
+    page.wait_text("Select all 1")
+    assert page.run(f"{DISCARD_ALL} === null")
+
+
+def test_a_short_key_does_not_select_a_task_by_its_id(page, call):
+    id_ = call(depot.order, "chosen by id", "charge")
+    page.visit("tasks", match=id_[:8])
+    page.wait_text("chosen by id")
+    key = id_[6:13]
+    call(depot.order, key, "charge")
+    page.visit("tasks", match=key)
+    page.wait_text("Select all 1")
+    assert "chosen by id" not in page.text("main")
 
 
 # Keys.

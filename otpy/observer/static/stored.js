@@ -44,7 +44,7 @@ const tasks = ({ tasks: all, horde, id }, now) => [
     one.next_attempt == null ? soft("–") : moment(one.next_attempt, now),
     one.last_error ?? soft("–"),
   ])),
-  all[0].is_troubled && h("p", { class: "soft" }, "Use ", h("code", {}, "otpy tasks --retry ID"), " or ", h("code", {}, "otpy tasks --discard ID"), "."),
+  all[0].is_troubled && h("p", { class: "soft" }, "Click a task to see why it fails. Its page or ", h("code", {}, "otpy tasks"), " can retry or discard it."),
 ];
 
 export const moment = (at, now) => [clock(at), soft(at > now ? ` in ${duration(at - now)}` : ` ${duration(now - at)} ago`)];

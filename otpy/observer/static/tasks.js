@@ -57,7 +57,8 @@ function overview(page, may, now) {
 }
 
 function counts(page, may) {
-  const hasActions = may && page.counts.some((row) => row.failed > 0);
+  // These buttons ignore the filter, so they are not offered beside one.
+  const hasActions = may && !here().query.match && page.counts.some((row) => row.failed > 0);
   const columns = [["Function", { class: "main" }], ...page.states.map((one) => [capital(one), { class: "n", title: STATES[one][1] }]), ...(hasActions ? [["Failed tasks", { class: "whole all" }]] : [])];
   return table(columns, page.counts.map((row) => [
     `${row.node} ${row.horde} ${row.function}`,
@@ -91,7 +92,7 @@ function list(page, may, now) {
   const total = `${page.at_least.includes(query.state ?? "failed") ? "at least " : ""}${plural(page.total, "task")}`;
   return [
     title(heading, rows.length < page.total ? `${rows.length} of ${total}` : total, (query.state || query.function || query.horde) && link(to("tasks"), "All failed and stuck tasks")),
-    h("div", { class: "tools", key: heading }, filter(query.match, "Part of a key, an error or an id"),
+    h("div", { class: "tools", key: heading }, filter(query.match, "An id, or part of a key or error"),
       ids.length > 0 && [h("label", { class: "ticked" }, box(ids), `Select all ${ids.length}`), taskButtons([...selected], query.state, plural(selected.size, "task"))]),
     rows.length ? table(columns, rows) : h("p", { class: "sheet empty" }, none(page, page.at_least.includes(query.state ?? "failed") ? "No such task is among those that were read." : "No such task was found.")),
   ];
