@@ -395,11 +395,16 @@ def note_crash(
     proc.node.events.emit_late("process_crashed", _about_crash, (*parts, _causes(error)))
 
 
+def cause_of(error: BaseException) -> BaseException | None:
+    """Return the exception that a traceback would print before this one."""
+    return error.__cause__ if error.__suppress_context__ else error.__context__
+
+
 def _causes(error: BaseException | None) -> list[str]:
     """Return a line for each exception that a traceback would print before this one."""
     lines: list[str] = []
     while error is not None and len(lines) < MAX_CAUSES:
-        error = error.__cause__ if error.__suppress_context__ else error.__context__
+        error = cause_of(error)
         if error is not None:
             lines.append(f"{class_name(type(error))}: {headline(text_of(error, MAX_EVENT_TEXT))}")
     return lines

@@ -114,6 +114,17 @@ def test_each_failure_saves_its_last_frames(workshop):
     assert 500 < len(frames.encode()) <= 1000
 
 
+def logs_in(password):
+    raise RuntimeError("no session") from PermissionError(f"{password} is wrong")
+
+
+def test_a_saved_error_names_its_cause_without_secrets(workshop):
+    s = workshop(hosts="a")
+    s.start(logs_in, "hunter2")
+    s.sim.let_pass(0.2)
+    assert s.tasks()[0].error == "RuntimeError: no session, caused by PermissionError: *** is wrong"
+
+
 # Requests that kill their node.
 
 

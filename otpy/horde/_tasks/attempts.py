@@ -17,6 +17,7 @@ from otpy.horde._tasks.secrets import secrets_in
 from otpy.horde._tasks.traces import note_error
 from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
+from otpy.runtime.reports import cause_of
 from otpy.runtime.signatures import signature
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
@@ -124,7 +125,10 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     )
     text = "attempt %d of the task %s of %s has failed, and %s"
     LOG.warning(text, task.failures + 1, task.name, key, sequel, exc_info=error)
-    saved = error_text(error, secrets_in(function, args, keywords))
+    secrets = secrets_in(function, args, keywords)
+    saved = error_text(error, secrets)
+    if (cause := cause_of(error)) is not None:
+        saved = f"{saved}, caused by {error_text(cause, secrets)}"[:MAX_ERROR]
     if pause is None:
         return Ended(False, error, stored_or_empty(error), saved, last_frames(error))
     return Failed(saved, pause, last_frames(error))
