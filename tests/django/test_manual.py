@@ -13,6 +13,7 @@ import pytest
 from tests.across.docs import shop
 from tests.django.projects import HERE, WAIT, fetch
 from tests.helpers.ports import free_port
+from tests.helpers.programs import COOKIE
 from tests.helpers.waiting import until
 
 PAGE = shop.text_of("django")
@@ -104,7 +105,7 @@ def site(project, tmp_path, kind):
     pytest.importorskip("prometheus_client")
     folder = tmp_path / "site"
     folder.mkdir()
-    made = project(kind, folder, OTPY_HOST="127.0.0.1")
+    made = project(kind, folder, OTPY_HOST="127.0.0.1", OTPY_COOKIE=COOKIE)
     made.run("-m", "django", "startproject", "mysite", ".")
     (folder / "shop").mkdir()
     (folder / "shop/__init__.py").touch()
@@ -117,7 +118,7 @@ def site(project, tmp_path, kind):
 @pytest.mark.parametrize("kind", ["sqlite", "postgres"])
 def test_the_project_bills_charges_and_refunds(site):
     shutil.copy(HERE / "manual_cases.py", site.folder)
-    assert "3 passed" in site.pytest("test_trial.py", "manual_cases.py")
+    assert "3 passed" in site.pytest("test_trial.py", "manual_cases.py", OTPY_COOKIE=None)
 
 
 @pytest.mark.parametrize("kind", ["sqlite", "postgres"])
