@@ -163,7 +163,7 @@ def text_of(value: Any, most: int = MAX_TEXT) -> str:
         else:
             text = str(value)
         text = _exact(text)
-        return _cut(text, room_for(text, most))
+        return _cut(text, most if len(text) <= most else room_for(text, most))
     except BaseException as error:  # noqa: BLE001 - user code may raise anything
         return f"<{_name_of(kind)} whose text cannot be had: {_name_of(type(error))}>"
 
