@@ -82,7 +82,7 @@ def test_calls_reach_the_last_known_leader_while_the_store_is_away(sim, server):
 
 @pytest.mark.parametrize(
     ("surrendered", "text"),
-    [(lambda *_: 1 / 0, "ZeroDivisionError"), (lambda *_: 5, "surrendered returned 5")],
+    [(lambda *_: 1 / 0, "ZeroDivisionError"), (lambda *_: 5, "returned <hidden int>")],
     ids=["raises", "bad result"],
 )
 def test_terminate_runs_when_surrendered_fails(sim, server, surrendered, text):
