@@ -128,7 +128,7 @@ def test_a_live_node_counts_although_an_outage_has_made_its_row_stale(db):
     listing = production.router.listing
     with ThreadPoolExecutor() as pool:
         start = pool.submit(db.service, cookie=OTHER)
-        readers = f"datname = '{db.name}' AND query LIKE '%ABS(%' AND pid <> pg_backend_pid()"
+        readers = f"datname = '{db.name}' AND query LIKE '%ABS(%' AND state = 'idle'"
         until(lambda: len(db.sql(f"SELECT 1 FROM pg_stat_activity WHERE {readers}")) == 2)
         listing.table.write(listing._me)
         with pytest.raises(NodeError, match="it has another cookie"):
