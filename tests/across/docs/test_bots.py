@@ -62,6 +62,7 @@ def two_workers(env, postgres_url):
                 own = env | {"BOT_TOKEN": f"1:{name}", "DATABASE_URL": postgres_url}
                 worker = Terminal(command, preload=WITH_AIOGRAM, cwd=env["HOME"], env=own)
                 workers[name] = started.enter_context(worker)
+                started.callback(lambda one=worker: print(one.text))  # for the report of a failure
             for worker in workers.values():
                 address_of(worker)
             return workers

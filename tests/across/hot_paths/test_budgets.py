@@ -115,7 +115,7 @@ def test_a_restart(calls, node, caplog):
 
     with caplog.at_level(logging.CRITICAL, "otpy"):
         run(body)
-    calls.check(255)
+    calls.check(265)
 
 
 def test_a_task(calls, node):
