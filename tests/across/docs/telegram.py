@@ -10,6 +10,14 @@ from urllib.parse import parse_qsl
 from tests.helpers.programs import TIMEOUT
 
 CHAT = {"id": 1, "type": "private"}
+# aiogram refuses an answer to ``getMe`` that lacks one of these.
+ABILITIES = (
+    *("allows_users_to_create_topics", "can_connect_to_business", "can_join_groups"),
+    *("can_manage_bots", "can_read_all_group_messages", "has_main_web_app", "has_topic_sidebar"),
+    *("has_topics_enabled", "needs_inline_query_location", "supports_guest_queries"),
+    *("supports_inline_queries", "supports_join_request_queries"),
+)
+BOT = {"id": 1, "is_bot": True, "first_name": "Echo", **dict.fromkeys(ABILITIES, False)}
 
 
 def is_open(connection):
@@ -97,7 +105,7 @@ class Request(BaseHTTPRequestHandler):
                 status, body = self.server.send_message(name, form)
             else:
                 assert method == "getMe", method
-                status, body = success({"id": 1, "is_bot": True, "first_name": "Echo"})
+                status, body = success(BOT)
         with suppress(ConnectionError):  # the bot has stopped meanwhile
             self.send_response(status)
             self.end_headers()
