@@ -104,9 +104,18 @@ def check_setting(options: MeshOptions) -> None:
             table(database, name, False)  # this parses the URL, and does not connect
 
 
+class UnusableCookie(WeakCookie, NoDatabase):
+    """The cookie for a database is missing or too short, so a web worker must run no children."""
+
+
+def _lacks_cookie(options: MeshOptions) -> bool:
+    """Return whether no cookie is given. The user's file would differ from host to host."""
+    return options.cookie is None and not is_test_program()
+
+
 def check_has_cookie(options: MeshOptions) -> None:
     """Raise ``WeakCookie`` if the setting needs a cookie, and there is none. Does not connect."""
-    if options.cookie is None and not is_test_program():
+    if _lacks_cookie(options):
         with suppress(StoreError):  # the URL's function may work by the time the node starts
             if _present_kind(database_of(options.cluster)) in TABLES:
                 raise WeakCookie(NO_COOKIE)
@@ -127,8 +136,8 @@ def applied(
         full_name = _completed(name, _given_host(options) or LOOPBACK)
         yield full_name, replace(_on_this_machine(options, cluster), is_apart=kind == "none")
         return
-    if options.cookie is None and not is_test_program():
-        raise WeakCookie(NO_COOKIE)  # the user's cookie file would differ from host to host
+    if _lacks_cookie(options):
+        raise UnusableCookie(NO_COOKIE)
     cookie = options.cookie or TEST_COOKIE
     try:
         table = TABLES[kind](database, cluster, not options.inspects)
@@ -140,8 +149,10 @@ def applied(
             name = _completed(name, _given_host(options) or _own_address(table, until))
         listed = replace(options, listing=listing, directory=None, discovery=[])
         yield name, replace(listed, cookie=cookie, cluster=database, cluster_name=cluster)
-    except BaseException:
+    except BaseException as error:
         listing.close()
+        if isinstance(error, WeakCookie):
+            raise UnusableCookie(*error.args) from None
         raise
 
 

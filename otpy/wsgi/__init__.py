@@ -59,8 +59,8 @@ class Lifespan:
     address or one of its folders, the tree runs on a local node, and restarts once the worker can
     join the cluster. For example, that happens if the web server's account has no home directory
     for the cookie, or if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a
-    node cannot listen. While the cluster has a node that is too old or lacks this worker's cookie,
-    the tree does not start.
+    node cannot listen. The tree does not start while the cluster has a node that is too old. With a
+    database, nor does it start if the worker's cookie is too short or differs from another node's.
 
     **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. Keep that below
     gunicorn's graceful timeout, or gunicorn kills the worker before your children have finished.

@@ -27,6 +27,13 @@ FILES = {
 from otpy import asgi, wsgi
 app = wsgi.Lifespan(print, [], node=asgi.worker_node("web", cluster=lambda: {POSTGRES!r}))
 """,
+    "short.py": f"""
+from otpy import asgi, wsgi
+from service import children
+node = asgi.worker_node("web@127.0.0.1", host="0.0.0.0", cookie="...", cluster={POSTGRES!r})
+wsgi.Lifespan(lambda *_: [], children, node=node, start_wait=2)({{}}, print)
+print(wsgi.tree_runs())
+""",
     "site_settings.py": """
 SECRET_KEY, INSTALLED_APPS = "for tests", ["otpy.django"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "PORT": 1}}
@@ -75,6 +82,12 @@ def test_the_command_in_the_error_makes_a_cookie(run_without_cookie):
     error = run_without_cookie(*STARTS["service"]).stderr
     _, *words = shlex.split(re.search(r"python -c .*", error)[0])
     assert len(programs.run([PYTHON, *words]).stdout) > 20
+
+
+def test_a_wsgi_worker_with_a_short_cookie_runs_no_children(run_without_cookie):
+    done = run_without_cookie("short.py")
+    assert done.stdout == "False\n"
+    assert "runs no children: the cookie has 3 characters" in done.stderr
 
 
 def test_djangos_own_commands_need_no_cookie(run_without_cookie):
