@@ -171,8 +171,9 @@ class TableListing:
             waited, fresh = turn * READ_INTERVAL, [row for row in strangers if row.is_fresh]
             if not strangers or (waited >= RENEWAL_TIME and not fresh):
                 return
+            # The wait has a limit, because a node in a crash loop writes a new row at each start.
             if waited > 2 * FRESH_TIME or is_stopped_within(READ_INTERVAL):
-                raise self._refusal(fresh or strangers)  # as in a crash loop, with ever new rows
+                raise self._refusal(fresh or strangers)
             ages = {row.key: row.age for row in strangers}
 
     def _refusal(self, strangers: list[Row]) -> NodeError:
