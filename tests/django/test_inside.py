@@ -28,6 +28,10 @@ def test_the_cases_of_the_fence_pass(project, kind):
     run_cases(project, kind, cases="probe_fence.py", IN_MEMORY=1)
 
 
+def test_copy_is_fenced_with_psycopg2(project):
+    run_cases(project, "postgres", "-k", "copy", cases="probe_fence.py", WITH_PSYCOPG2=1)
+
+
 @pytest.mark.always
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
 def test_a_lease_ends_before_its_key(project, kind):

@@ -75,9 +75,9 @@ def fence(database: object) -> None:
     would take the snapshot. A successor must wait for a leader that freezes right after that lock.
     On a plain connection, send both before you call this function.
 
-    otpy does not see what you send through ``cursor.copy`` or the driver's own connection, nor a
-    ``COMMIT`` inside a script of several statements. So use those only in a transaction that has
-    already sent an ordinary statement. A two-phase transaction in a term raises ``BadArgument``.
+    otpy does not see what you send on the driver's own connection, nor a ``COMMIT`` inside a script
+    of several statements. So use those only in a transaction that has already sent an ordinary
+    statement. A two-phase transaction in a term raises ``BadArgument``.
 
     **Ended connections.** A new leader never ends the connections of another election, or those of
     its own successor. But PostgreSQL can end only a whole connection. If the old transaction

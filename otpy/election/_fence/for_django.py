@@ -66,7 +66,7 @@ class DjangoGuard(Guard):
         """Turn a lost connection into ``LeaseLost`` if the term is over."""
         try:
             yield
-        except db.Error as error:
+        except (db.Error, self.database.Database.Error) as error:  # COPY has the driver's errors
             is_broken = not self.is_sqlite and self.driver.closed
             if is_broken and (lost := self.explain_disconnect(error)):
                 # Close the connection here, because ``atomic`` does so only for Django's errors.
@@ -82,9 +82,8 @@ def _guard(database: Any) -> DjangoGuard | None:
         return None
     marks = origins.with_terms(marks_of)
     if not (marks or (insists and origins.with_terms(bool))):
-        database.__dict__.pop(
-            KEY, None
-        )  # the fence no longer knows what happens to the transaction
+        # The fence no longer knows what happens to the transaction.
+        database.__dict__.pop(KEY, None)
         return None
     return DjangoGuard(database, database.__dict__.setdefault(KEY, Transaction())).wanting(marks)
 
@@ -101,6 +100,49 @@ def execute(method: Method, cursor: Any, *args: Any, **named: Any) -> Any:
         return guard.execute(statement, partial(method, cursor, *args, **named))
 
 
+@contextmanager
+def _copying(database: Any) -> Generator[None, None, None]:
+    if (guard := _guard(database)) is None:
+        yield
+        return
+    with guard.explaining_errors(), guard.copying():
+        yield
+
+
+@contextmanager
+def _copy_rows(
+    database: Any, copy: Method, /, *args: Any, **named: Any
+) -> Generator[Any, None, None]:
+    with _copying(database), copy(*args, **named) as rows:
+        yield rows
+
+
+def _copy_file(database: Any, copy: Method, /, *args: Any, **named: Any) -> Any:
+    with _copying(database):
+        return copy(*args, **named)
+
+
+# The methods with which the cursors of psycopg and psycopg2 can write through COPY.
+COPY_METHODS: dict[str, Method] = {
+    "copy": _copy_rows,
+    "copy_expert": _copy_file,
+    "copy_from": _copy_file,
+}
+
+
+def get_attribute(method: Method, cursor: Any, name: str) -> Any:
+    """Return an attribute that Django's cursor takes from the driver's, with a fence for COPY."""
+    found = method(cursor, name)
+    if name in COPY_METHODS and cursor.db.vendor == "postgresql":
+        return partial(COPY_METHODS[name], cursor.db, found)
+    return found
+
+
+def copy_with_debug(name: str, method: Method, cursor: Any, /, *args: Any, **named: Any) -> Any:
+    """Call one of ``COPY_METHODS`` on the cursor that Django uses with ``DEBUG``."""
+    return COPY_METHODS[name](cursor.db, partial(method, cursor), *args, **named)
+
+
 def commit(method: Method, database: Any) -> None:
     """Call the method that commits."""
     if (guard := _guard(database)) is None:
@@ -114,7 +156,7 @@ def end_transaction(method: Method, database: Any) -> None:
     """Call a method that ends a transaction, and forget the transaction's marks.
 
     This cannot wait for the next transaction, which may begin with a statement that the fence does
-    not see, such as COPY.
+    not see, because it is sent on the driver's own connection.
     """
     try:
         method(database)

@@ -2,8 +2,8 @@
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Self, TypeVar
@@ -154,13 +154,29 @@ class Guard(ABC):
         # sent COMMIT as SQL, because some drivers then begin no new transaction.
         return self._in_own_transaction(marks, text, run) if self.is_idle() else run()
 
+    @contextmanager
+    def copying(self) -> Generator[None, None, None]:
+        """Fence a block in which the driver sends COPY."""
+        marks = self.needed_marks()
+        try:
+            if marks and self.is_idle() and self.has_autocommit():
+                with self._own_transaction(marks, "COPY"):
+                    yield
+            else:
+                self.execute("COPY", lambda: None)  # this marks the user's transaction
+                yield
+        except Exception as error:
+            if sqlstate(error) == NOT_WRITABLE and (refusal := self._explain_write()):
+                raise refusal from error
+            raise
+
     def commit(self, run: Callable[[], None]) -> None:
         """Call ``run``, which commits. A transaction that the fence refuses is rolled back."""
         try:
             marks = self.needed_marks()
             if marks and not self.is_idle():
                 # The transaction may still be unmarked, if all its statements ran before the term
-                # began, or were sent through COPY, which the fence does not see.
+                # began, or were sent on the driver's own connection, which the fence does not see.
                 self.mark(marks)
         except Exception:
             self.roll_back()
@@ -178,17 +194,30 @@ class Guard(ABC):
     def check_statement(self, text: str) -> None:  # noqa: B027 - most libraries have no more rules
         """Raise ``BadArgument`` if fenced code must not send a statement on this connection."""
 
-    def _in_own_transaction(self, marks: Marks, text: str, run: Callable[[], T]) -> T:
+    @contextmanager
+    def _own_transaction(self, marks: Marks, text: str) -> Generator[None, None, None]:
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
         self.transaction.begin()
         try:
             self.mark(marks, "BEGIN")
-            result = run()
+            yield
             origins.with_terms(leases.check, marks, "")  # as before any commit
-        except BaseException as error:
-            # The rollback fails if the connection is broken, which ``error`` already reports.
+        except BaseException:
+            # The rollback fails if the connection is broken, which the first error already reports.
             with suppress(Exception):
                 self.send("ROLLBACK")
+            raise
+        if not (first_word(text) in ("BEGIN", "START") or self.is_idle()):
+            self.transaction.is_committing = True
+            self.send("COMMIT")
+            self.transaction.begin()
+
+    def _in_own_transaction(self, marks: Marks, text: str, run: Callable[[], T]) -> T:
+        """Run an autocommit statement in a transaction, or without one if it allows none."""
+        try:
+            with self._own_transaction(marks, text):
+                return run()
+        except Exception as error:
             commits = side_effects.is_committing_call(error, text)
             if commits and self.insists:
                 error.add_note(side_effects.COMMIT_IS_REFUSED)
@@ -197,12 +226,6 @@ class Guard(ABC):
                 raise
             if any(isinstance(mark, ReadOnly) for mark in marks):
                 raise self._explain_write() or error from error
-        else:
-            if not (first_word(text) in ("BEGIN", "START") or self.is_idle()):
-                self.transaction.is_committing = True
-                self.send("COMMIT")
-                self.transaction.begin()
-            return result
         LOG.info(
             "%s cannot run in a transaction, so a successor in %r would not end it",
             first_word(text),

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 # The names of modules.
 DJANGO = "django.db.backends.base.base"
+DJANGO_POSTGRES = "django.db.backends.postgresql.base"
 INTERPRETERS = "concurrent.futures.interpreter"
 POOLS = "multiprocessing.pool"
 PROCESSES = "concurrent.futures.process"
@@ -225,9 +226,21 @@ def _hook_django() -> None:
         if _is_first(DJANGO):
             for name in ("execute", "executemany", "callproc"):
                 _wrap(CursorWrapper, name, for_django.execute)
+            _wrap(CursorWrapper, "__getattr__", for_django.get_attribute)
             _wrap(BaseDatabaseWrapper, "commit", for_django.commit)
             for name in ("rollback", "connect"):
                 _wrap(BaseDatabaseWrapper, name, for_django.end_transaction)
+
+
+def _hook_debug_cursor() -> None:
+    from django.db.backends.postgresql.base import CursorDebugWrapper
+
+    from otpy.election._fence import for_django
+
+    with _LOCK:
+        if _is_first(DJANGO_POSTGRES):
+            for name in for_django.COPY_METHODS.keys() & vars(CursorDebugWrapper):
+                _wrap(CursorDebugWrapper, name, partial(for_django.copy_with_debug, name))
 
 
 # Libraries that a job imports only when it runs.
@@ -235,6 +248,7 @@ def _hook_django() -> None:
 LIBRARIES: dict[str, Callable[[], None]] = {
     "sqlalchemy": _hook_sqlalchemy,
     DJANGO: _hook_django,
+    DJANGO_POSTGRES: _hook_debug_cursor,
     POOLS: _hook_pools,
     PROCESSES: _hook_process_executor,
 }

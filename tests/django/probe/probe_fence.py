@@ -2,10 +2,12 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 from django.db import InternalError, connection, connections, transaction
 from django.test import TestCase
+from django.test.utils import CaptureQueriesContext
 
 from billing.models import Subscription
 from otpy import BadArgument, Stop, election, gen_server, process, task
@@ -65,11 +67,22 @@ def subscribe_async(customer):
     process.await_coroutine(work())
 
 
-@transaction.atomic
-def copy(customer):
+def copy(customer, midway=lambda: None):
     statement = "COPY billing_subscription (customer, in_trial) FROM STDIN"
-    with connection.cursor() as cursor, cursor.copy(statement) as rows:
-        rows.write_row((customer, True))
+    with connection.cursor() as cursor:
+        if hasattr(cursor, "copy"):
+            with cursor.copy(statement) as rows:
+                rows.write_row((customer, True))
+                midway()
+        else:  # psycopg2
+            lines = [f"{customer}\tt\n"]
+            file = SimpleNamespace(read=lambda _: lines.pop() if lines else midway() or "")
+            cursor.copy_expert(statement, file)
+
+
+def copy_with_debug(customer):
+    with CaptureQueriesContext(connection):
+        copy(customer)
 
 
 def customers():
@@ -78,7 +91,17 @@ def customers():
 
 @commits
 @only_on("postgresql")
-@pytest.mark.parametrize("write", [subscribe, transaction.atomic(subscribe), subscribe_async, copy])
+@pytest.mark.parametrize(
+    "write",
+    [
+        subscribe,
+        transaction.atomic(subscribe),
+        subscribe_async,
+        copy,
+        transaction.atomic(copy),
+        copy_with_debug,
+    ],
+)
 def test_only_the_former_leader_is_refused(elect, write):
     old = elect()
     inside(old, write, "first")
@@ -121,14 +144,48 @@ def test_the_successor_ends_an_open_transaction(elect, goes_on):
 
 @commits
 @only_on("postgresql")
-def test_a_transaction_that_begins_with_copy_does_not_count_as_marked(elect):
+def test_a_transaction_that_the_driver_begins_does_not_count_as_marked(elect):
     @transaction.atomic
-    def copy_first():
-        with connection.cursor() as cursor, cursor.copy("COPY (SELECT 1) TO STDOUT") as rows:
-            list(rows)
+    def driver_first():
+        connection.connection.cursor().execute("SELECT 1")
         return marks()
 
-    assert inside(elect(), lambda: [transaction.atomic(marks)(), copy_first()]) == [1, 1]
+    assert inside(elect(), lambda: [transaction.atomic(marks)(), driver_first()]) == [1, 1]
+
+
+@commits
+@only_on("postgresql")
+@pytest.mark.parametrize("write", [copy, transaction.atomic(copy)], ids=["autocommit", "atomic"])
+def test_the_successor_ends_a_copy_that_is_under_way(elect, write):
+    is_under_way = threading.Event()
+
+    def freeze():
+        is_under_way.set()
+        process.receive(str)
+
+    def outlast_the_term():
+        with pytest.raises(LeaseLost):
+            inside(old, write, "late", freeze)
+
+    old = elect()
+    frozen = task.async_(outlast_the_term)
+    assert is_under_way.wait(60)
+    new = elect()
+    process.send(old, "go on")
+    task.await_(frozen, 60)
+    assert inside(new, customers) == []
+
+
+@commits
+@only_on("postgresql")
+def test_a_copy_that_fails_leaves_no_transaction_open(elect):
+    def fail_and_go_on():
+        with pytest.raises(connection.Database.DataError):
+            copy("x" * 10_000)
+        copy("ada")
+
+    inside(elect(), fail_and_go_on)
+    assert customers() == ["ada"]
 
 
 @commits
