@@ -31,6 +31,7 @@ WORDS = {"": "1", "on": "1", "required": "1", "optional": "1", "2": "1", "off": 
 CLIENT_SSL = 2048  # a bit of ``client_flag``
 # What the C library reads, in addition to the group that the user names.
 C_GROUPS = ("client", "client-server", "client-mariadb")
+C_SWITCHES = ("ssl", "ssl_mode", "ssl_verify_server_cert")  # with these, a file can weaken its TLS
 C_VARIABLES = {"port": "MYSQL_TCP_PORT", "unix_socket": "MYSQL_UNIX_PORT", "password": "MYSQL_PWD"}
 # A comment after a value, or an escape. The C libraries of MySQL and MariaDB disagree on the first.
 C_SYNTAX = re.compile(r"""^(?!(['"]).*\1$).*\s#|\\[btnrs\\'"]""")
@@ -144,8 +145,18 @@ def _option_file(path: str, groups: tuple[str, ...], given: Options, is_pymysql:
                     f"the value of {key} in {path} has a comment or an escape, which otpy does not "
                     "read; give the comment a line of its own, or put the value into DATABASES"
                 )
-            found[name] = parser.get(section, key) if written else ""
+            value = parser.get(section, key) if written else ""
+            if not _weakens(name, value) or (name in C_SWITCHES and not is_pymysql):
+                found[name] = value
     return found
+
+
+def _weakens(name: str, value: str) -> bool:
+    """Return whether an option allows less TLS. That counts only if the driver reads it too."""
+    if name == "ssl_mode":
+        return value.lower() in ("disabled", "preferred")
+    is_off = WORDS.get(value.lower(), value.lower()) in ("0", "false", "no")
+    return name == "ssl_disabled" or (name in TLS_FLAGS and is_off)
 
 
 def _parsed(path: str) -> configparser.RawConfigParser:
