@@ -1,16 +1,30 @@
-"""Tracebacks for log records, in which otpy's own frames have no local variables.
+"""Tracebacks and stacks for log records, in which otpy's own frames have no local variables.
 
 Error trackers send the variables of every frame by default, and otpy's hold states, messages, URLs
 and the cookie. A frame that still runs cannot be cleared, so an empty one takes its place.
 """
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from types import FrameType, FunctionType, TracebackType
 
+from greenlet import getcurrent, greenlet
+
+from otpy.runtime._current import THREAD
 from otpy.terms.texts import chain_of
 
 NO_INSTRUCTION = -1  # Python then prints the line of a frame without marking a part of it
+
+
+def call_on_empty_stack(handle: Callable[[], None]) -> None:
+    """Call the handlers of a record without an exception, for which Sentry sends the live stack."""
+    if THREAD.sched is not None or sys.is_finalizing():
+        handle()  # a simulation owns this thread's greenlets, or greenlet no longer works
+        return
+    code = greenlet(handle)
+    code.gr_context = getcurrent().gr_context
+    code.switch()
 
 
 def without_own_locals(error: BaseException) -> TracebackType | None:

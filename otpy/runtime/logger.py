@@ -15,12 +15,12 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
 from itertools import chain, repeat
 from typing import Any
 
 from otpy._system.forks import register_at_fork
-from otpy.runtime._bare_frames import without_own_locals
+from otpy.runtime._bare_frames import call_on_empty_stack, without_own_locals
 from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.marks import uninterrupted
 from otpy.terms._advice import NOT_MAIN_THREAD, OWN_MAIN_THREAD
@@ -207,7 +207,10 @@ class Logger:
             _failed(record)
         if error is not None and (not is_printable(error) or shows_secret(error)):
             record.exc_text = traceback_of(error).rstrip("\n")  # handlers print this instead
-        LOG_THREAD.call(lambda: _handle(logger, record))
+        handle = partial(_handle, logger, record)
+        if error is None and level >= logging.WARNING:
+            handle = partial(call_on_empty_stack, handle)
+        LOG_THREAD.call(handle)
 
 
 def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:

@@ -199,3 +199,39 @@ def test_sentry_gets_no_variables_of_the_frames_of_otpy(tmp_path, collectors):
     assert all(frame["module"].startswith("otpy.") and frame["context_line"] for frame in of_otpy)
     assert len(cause["stacktrace"]["frames"]) > 1
     assert "MARK_" not in sent
+
+
+# These records have no exception, so Sentry sends the stack of the thread that logs them.
+WITHOUT_EXCEPTION = """
+import atexit
+from otpy import CallExit, Command, GenServer, Ok, Stop, gen_server, process
+from otpy.runtime.logger import logger
+
+class Accounts(GenServer, hide_state=True):
+    def init(self, arg):
+        return Ok("mark_state".upper())
+
+    def handle_call(self, request, from_, state):
+        return Stop("broken", state) if request == "stop" else 1 / 0
+
+for request in ("stop", "raise"):
+    try:
+        gen_server.call(gen_server.start(Accounts, None), request, None)
+    except CallExit:
+        pass
+process.flag(trap_exit=True)
+Command.start_link({"args": ["false"], "env": {"PGPASSWORD": "mark_env".upper()}})
+process.receive()
+atexit.register(logger("otpy.node").error, "logged at exit")
+"""
+
+
+def test_sentry_gets_no_live_stack_of_otpy(tmp_path, collectors):
+    program = re.sub(r"data_collection=.*", "attach_stacktrace=True,", sentry_setup())
+    run_python(
+        "-c", program + collectors + WITHOUT_EXCEPTION, env=own_home(tmp_path, SENTRY_DSN="")
+    )
+    sent = (tmp_path / "sentry.log").read_text()
+    for text in ('"threads"', "broken", "ZeroDivisionError", "`false` exited", "logged at exit"):
+        assert text in sent
+    assert not re.findall(r".{0,200}MARK_\w+", sent)
