@@ -15,7 +15,8 @@ library's exception as its context. An option that is nothing but a secret is ne
 
 import re
 from collections.abc import Iterable, Sequence
-from itertools import pairwise
+from itertools import chain, pairwise, repeat
+from types import FunctionType, MethodType
 from urllib.parse import unquote
 
 HIDDEN = "***"
@@ -96,6 +97,21 @@ def is_secret(name: object, value: object) -> bool:
     return re.search(_ANYWHERE, name.lower()) is not None
 
 
+def without_secret_arguments(function: object, args: Sequence[object]) -> list[object]:
+    """Return positional arguments with ``***`` for those whose parameter is named like a secret."""
+    bound = 0
+    if type(function) is MethodType:
+        function, bound = function.__func__, 1
+    if type(function) is not FunctionType:
+        return list(args)
+    code = function.__code__
+    required = code.co_argcount - len(function.__defaults__ or ())
+    # Missing arguments are supplied by the caller and come first, as an agent's state does.
+    names = code.co_varnames[max(bound, required - len(args)) : code.co_argcount]
+    pairs = zip(chain(names, repeat(None)), args, strict=False)
+    return [HIDDEN if is_secret(name, arg) else arg for name, arg in pairs]
+
+
 def may_name_secret(text: str) -> bool:
     """Return whether a ``repr`` may have a secret key or field that ``redacted`` would miss."""
     return re.search(rf"""{_ANYWHERE}|{_SECRET}['"]: """, text.lower()) is not None
@@ -131,6 +147,8 @@ def redacted_value(text: str) -> str:
     """Return a str that a program holds, which may be an address as a whole, without secrets."""
     if re.match(_BEGINS_AS_URL, text[:LONGEST_SECRET]):
         return redacted_address(text)
+    if '":' in text or "':" in text:  # it may be JSON, or the repr of a dict
+        text = re.sub(_LITERAL, _redacted_literal, text)
     return _hidden(text, (_KEYWORD, *_IN_PROSE))
 
 

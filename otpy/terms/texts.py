@@ -40,6 +40,7 @@ from otpy.terms.secrets import (
     redacted_address,
     redacted_value,
     up_to_nested_secret,
+    without_secret_arguments,
 )
 from otpy.terms.values import type_of
 
@@ -63,6 +64,7 @@ BAD_RESULTS = (
     *("bad_state_enter_return_from_state_function", "bad_action_from_state_function"),
     *("bad_state_enter_action_from_state_function", "bad_reply_action_from_state_function"),
 )
+_SIGNS_OF_HIDDEN_PARTS = (*BAD_RESULTS, "<function ", "<bound method ")  # in the repr of a value
 
 # Python adds advice or other lines to the text of these exceptions.
 _WITH_MORE_TEXT = (SyntaxError, NameError, AttributeError, ImportError, BaseExceptionGroup)
@@ -124,7 +126,13 @@ def _written(value: Any, most: int, redacting: bool) -> str:
 
 def _has_hidden_parts(text: str) -> bool:
     """Return whether a ``repr`` may show a part of its value that only ``_Writer`` can hide."""
-    return any(word in text for word in BAD_RESULTS) or may_name_secret(text)
+    return any(word in text for word in _SIGNS_OF_HIDDEN_PARTS) or may_name_secret(text)
+
+
+def _ends_with_call(value: Any) -> bool:
+    """Return whether a tuple ends with a function and its arguments, as an agent's request does."""
+    is_long = type_of(value) is tuple and len(value) >= 2
+    return is_long and type_of(value[-1]) is tuple and callable(value[-2])
 
 
 def is_bad_result(reason: Any) -> bool:
@@ -470,6 +478,8 @@ class _Writer:
         own = kind.__repr__
         if self.redacting and is_bad_result(value):
             return self._spent(f"({value[0]!r}, {shown_result(value[1])})")
+        if self.redacting and _ends_with_call(value):
+            value = (*value[:-1], tuple(without_secret_arguments(*value[-2:])))
         if own is str.__repr__ or own is bytes.__repr__:
             return self._text(value, kind)
         if own is int.__repr__ and int.bit_length(value) > 10_000:

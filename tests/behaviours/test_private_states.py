@@ -1,9 +1,11 @@
 """A crash report has the state only at the level DEBUG, and no secret hangs on its record."""
 
 import copy
+import json
 import logging
 import pickle
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
@@ -21,6 +23,7 @@ from otpy import (
     gen_statem,
     process,
     supervisor,
+    task,
     telemetry,
 )
 from otpy.ra._machines.user_machine import checked_result
@@ -132,6 +135,8 @@ def test_a_state_that_is_returned_by_mistake_shows_only_its_type():
     assert CARD not in shown([Exit(process.self_pid(), ("shutdown", failed.value.reason))])
     with pytest.raises(BadArgument, match="apply returned <hidden dict>; expected"):
         checked_result("apply", {"card": CARD})
+    with pytest.raises(BadArgument, match="apply returned the effects <hidden dict>; expected"):
+        checked_result("apply", ("ok", 1, {"card": CARD}))
 
 
 def test_data_that_is_returned_as_an_action_shows_only_its_type(caplog):
@@ -181,6 +186,47 @@ def test_a_nested_secret_hides_no_more_than_it_must():
     assert shown(Custom()) == "Custom(plan='gold', secrets=***"
     harmless = {"password": None, "has_secret": True, "token": 7}
     assert shown(harmless) == repr(harmless)
+
+
+@pytest.mark.parametrize("form", [str, str.encode])
+def test_a_secret_is_found_in_the_text_of_a_json_body(form):
+    def body(password):
+        return {"body": form(json.dumps({"name": "O'Neil", "password": password}))}
+
+    assert shown(body(SECRET)) == repr(body("***"))
+
+
+def log_in(user, password, remember=False):
+    raise KeyError("sofa")
+
+
+class Accounts:
+    def log_in(self, user, password):
+        raise KeyError("sofa")
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        lambda: task.start(log_in, "ann", SECRET),
+        lambda: task.start(partial(log_in, "ann"), SECRET, True),
+        lambda: task.start(Accounts().log_in, "ann", SECRET),
+    ],
+    ids=["function", "partial", "method"],
+)
+def test_the_name_of_a_parameter_marks_a_secret(start, node, caplog):
+    start()
+    eventually(lambda: "Args: " in caplog.text)
+    assert "Args: ['ann', '***'" in caplog.text
+    assert SECRET not in f"{caplog.text} {copies(caplog.records)} {node.events.kept.since()}"
+
+
+def test_the_name_of_a_parameter_marks_a_secret_in_the_request_to_an_agent(node, caplog):
+    with pytest.raises(CallExit) as ended:
+        agent.update(agent.start(dict), Accounts().log_in, SECRET)
+    assert "('***',)" in caplog.text
+    everything = f"{ended.value} {caplog.text} {copies(caplog.records)} {node.events.kept.since()}"
+    assert SECRET not in everything
 
 
 def test_an_argument_of_a_record_has_only_what_the_text_shows(caplog):

@@ -54,7 +54,7 @@ def test_a_callback_that_fails_is_named_and_ends_no_member(counters, caplog):
     group = counters(1, Clumsy)
     member = group.do(process.whereis)
     group.sim.let_pass(2.5)
-    assert "Clumsy.state_enter returned the effects 'no list'" in caplog.text
+    assert "Clumsy.state_enter returned the effects <hidden str>" in caplog.text
     assert caplog.text.count("Clumsy.tick raised") > 1
     assert group.do(process.whereis) == member
 

@@ -518,10 +518,10 @@ def checked_result(name: str, result: Any) -> tuple[Any, Any, Sequence[MachineEf
 def checked_effects(name: str, effects: Any) -> Sequence[MachineEffect]:
     """Return the effects of a callback. Raises ``BadArgument``."""
     if not (is_list(effects) or is_tuple(effects)):
-        raise BadArgument(f"{name} returned the effects {shown(effects):.80}; expected a list")
+        raise BadArgument(f"{name} returned the effects {shown_result(effects)}; expected a list")
     for effect in effects:
         if not isinstance(effect, EFFECTS):
-            raise BadArgument(f"{name} returned the unknown effect {shown(effect):.80}")
+            raise BadArgument(f"{name} returned the unknown effect {shown_result(effect)}")
     found: Sequence[MachineEffect] = effects
     return found
 
