@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from otpy.election._fence import hooks
-from otpy.election._fence.guard import Guard, Transaction, values_of
+from otpy.election._fence.guard import Guard, Transaction
 from otpy.election._fence.leases import marks_of
 from otpy.runtime._ending import origins
 from otpy.runtime.tasks import awaited_result
@@ -67,8 +67,7 @@ class AsyncConnectionGuard(ConnectionGuard):
     """The fence for psycopg's ``AsyncConnection``. Its methods run under ``run_sync``."""
 
     def send(self, statement: str) -> Sequence[Any]:
-        cursor = awaited_result(self.driver.execute(statement, prepare=False))
-        return values_of(awaited_result(cursor.fetchone())) if cursor.description else ()
+        return self.send_async(statement, awaited_result)
 
     def undo(self) -> None:
         awaited_result(self.driver.rollback())

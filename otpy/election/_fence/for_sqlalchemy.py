@@ -177,10 +177,9 @@ class EngineGuard(Guard):
             with closing(self.connection.cursor()) as cursor:
                 cursor.execute(statement)
                 return cursor.fetchone() if cursor.description else ()
-        if not self.dialect.is_async:
-            return super().send(statement)
-        cursor = await_only(self.driver.execute(statement, prepare=False))
-        return await_only(cursor.fetchone()) if cursor.description else ()
+        if self.dialect.is_async:
+            return self.send_async(statement, await_only)
+        return super().send(statement)
 
     def check_statement(self, text: str) -> None:
         block = SLOT_CONNECTION.get()

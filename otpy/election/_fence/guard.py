@@ -35,6 +35,7 @@ IDLE = 0  # libpq's transaction status when no transaction is open
 NOT_WRITABLE = "25006"  # the SQLSTATE of a write in a read-only transaction
 ENDS = re.compile(r"\s*(COMMIT|END|ROLLBACK|ABORT)\b(?P<savepoint>(\s+\w+)?\s+TO\b)?", re.I)
 PREPARES = re.compile(r"\s*PREPARE\s+TRANSACTION\b", re.I)
+FLUSH = "SHOW server_version"  # to fetch its row is to wait for a pipeline; it takes no snapshot
 MISSING_RIGHTS = (
     "the role of an engine or alias lacks a right that the fence needs for %s in the database %r. "
     "Without SELECT, each transaction of a leader or job is slower. Without pg_signal_backend, a "
@@ -88,13 +89,26 @@ class Guard(ABC):
         """Return whether the driver sends statements without beginning a transaction."""
         return bool(self.driver.autocommit)
 
+    def is_in_pipeline(self) -> bool:
+        """Return whether psycopg sends statements without waiting for their results."""
+        return bool(getattr(getattr(self.driver, "info", None), "pipeline_status", False))
+
     def send(self, statement: str) -> Sequence[Any]:
         """Send one of the fence's own statements past the library's hooks, and return its row."""
         # psycopg would prepare a statement that it sees often, and not every pooler supports that.
         options = {"prepare": False} if hasattr(self.driver, "prepare_threshold") else {}
         with self.driver.cursor() as cursor:
             cursor.execute(statement, **options)
+            if self.is_in_pipeline():
+                self.driver.execute(FLUSH, **options).fetchone()
             return values_of(cursor.fetchone()) if cursor.description else ()
+
+    def send_async(self, statement: str, wait: Callable[[Any], Any]) -> Sequence[Any]:
+        """Do the same on psycopg's ``AsyncConnection``. ``wait`` returns a coroutine's result."""
+        cursor = wait(self.driver.execute(statement, prepare=False))
+        if self.is_in_pipeline():
+            wait(wait(self.driver.execute(FLUSH, prepare=False)).fetchone())
+        return values_of(wait(cursor.fetchone())) if cursor.description else ()
 
     def undo(self) -> None:
         """End a transaction that has only the fence's own queries, unnoticed by the library."""
@@ -145,6 +159,11 @@ class Guard(ABC):
             return run()
         if PREPARES.match(text):
             self.refuse_two_phases()
+        if self.has_autocommit() and self.is_in_pipeline():
+            raise BadArgument(
+                "the fence cannot cover a pipeline with autocommit, because it does not see when "
+                "that commits. Open the pipeline inside transaction.atomic() or engine.begin()"
+            )
         self.check_statement(text)
         if not (self.is_idle() and self.has_autocommit()):
             if self._must_lock_first(text):

@@ -1,11 +1,15 @@
 """An error names the fence if the same statements work outside a term, and only then."""
 
 import traceback
+from contextlib import ExitStack
 
 import pytest
 from sqlalchemy import exc
+from sqlalchemy.util import await_only
 
-from tests.election.fence.shop import inside
+from otpy import BadArgument
+from otpy.election import LeaseLost
+from tests.election.fence.shop import INSERT, inside
 
 SERIALIZABLE = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
 PROCEDURE = "CREATE OR REPLACE PROCEDURE maintain() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'"
@@ -66,3 +70,34 @@ def test_an_error_that_also_comes_without_the_fence_does_not_blame_it(shop, leve
     leader, follower = shop.leader(), shop.candidate()
     assert inside(follower, error_of, engine, statements) is not None
     assert "election.fence" not in inside(leader, error_of, engine, statements)
+
+
+def write_in_a_pipeline(engine):
+    with engine.begin() as connection, ExitStack() as stack:
+        pipeline = connection.connection.driver_connection.pipeline()
+        if engine.dialect.is_async:
+            await_only(pipeline.__aenter__())
+            stack.push(lambda *error: await_only(pipeline.__aexit__(*error)))
+        else:
+            stack.enter_context(pipeline)
+        for _ in range(2):
+            connection.exec_driver_sql(INSERT)
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg_async"])
+def test_a_pipeline_is_fenced_in_a_transaction(shop, driver):
+    engine = shop.engine(driver)
+    old = shop.leader()
+    inside(old, write_in_a_pipeline, engine)
+    shop.successor()
+    with pytest.raises(LeaseLost):
+        inside(old, write_in_a_pipeline, engine)
+    assert shop.invoices() == 2
+
+
+def test_a_pipeline_with_autocommit_is_refused_only_in_a_term(shop):
+    engine, leader = shop.engine(isolation_level="AUTOCOMMIT"), shop.leader()
+    write_in_a_pipeline(engine)
+    with pytest.raises(BadArgument, match="pipeline with autocommit"):
+        inside(leader, write_in_a_pipeline, engine)
+    assert shop.invoices() == 2
