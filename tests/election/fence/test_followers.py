@@ -123,9 +123,11 @@ def test_a_process_that_has_never_led_or_leads_again_may_write(shop, engine):
     again, follower = shop.leader(), shop.candidate()
     assert unasked(follower, write, engine) == "done"
     gen_server.stop(follower)
+    first = inside(again, lambda: election.lease().token)
     election.resign(again)
-    assert not leads(again)
-    eventually(lambda: leads(again), 60)
+    eventually(
+        lambda: inside(again, lambda: process.get("leads") and election.lease().token > first)
+    )
     assert unasked(again, write, engine) == "done"
 
 
