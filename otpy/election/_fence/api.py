@@ -42,20 +42,21 @@ def fence(database: object) -> None:
     **Which code is fenced.** A ``Leader`` is fenced from ``elected`` until ``surrendered`` has
     returned, a child with ``election=`` for its whole life, and a ``Global`` server in its ticks.
     So is what they start meanwhile: linked processes on the same node, isolated code, asyncio
-    tasks, ``process.blocking``, and jobs for the pools of ``concurrent.futures`` and
-    ``multiprocessing``. Such code belongs to that one term, even if it lives longer, so start a
-    helper that also serves others when your program starts. A graceful stop keeps the term for an
-    executor's jobs until its deadline, and ``surrendered`` may still write. A transaction that has
-    begun earlier, as in ``init``, is fenced from its first statement in a term.
+    tasks, ``process.blocking``, a ``multiprocessing.Process``, and jobs and their callbacks for the
+    pools of ``concurrent.futures``, ``multiprocessing`` and joblib. Such code belongs to that one
+    term, even if it lives longer, so start a helper that also serves others when your program
+    starts. A graceful stop keeps the term for an executor's jobs until its deadline, and
+    ``surrendered`` may still write. A transaction that has begun earlier, as in ``init``, is fenced
+    from its first statement in a term.
 
     A plain thread is fenced until the callback that started it has returned, because it may serve
     other code afterwards. It stays fenced if otpy cuts that callback short. Once a cron job has
     succeeded, nothing that it leaves running is fenced any more.
 
     Other code is not affected, and sends no further statement. That includes web requests,
-    processes without a link, a server that the leader calls, a task on another node, the function
-    of ``election.once``, durable servers and saved tasks. The same goes for your job's own code if
-    you call it directly, as from a shell.
+    processes without a link, other programs, a server that the leader calls, a task on another
+    node, the function of ``election.once``, durable servers and saved tasks. The same goes for your
+    job's own code if you call it directly, as from a shell.
 
     **Former leaders.** A ``Leader`` lives on as a follower, and so do its timers and its chains of
     ``handle_continue``. Their transactions are read-only, and a write raises ``LeaseLost``. The
@@ -77,7 +78,8 @@ def fence(database: object) -> None:
 
     otpy does not see what you send on the driver's own connection, nor a ``COMMIT`` inside a script
     of several statements. So use those only in a transaction that has already sent an ordinary
-    statement. A two-phase transaction in a term raises ``BadArgument``.
+    statement. In a term, a two-phase transaction raises ``BadArgument``, and so does a statement
+    in a pipeline of psycopg with autocommit.
 
     **Ended connections.** A new leader never ends the connections of another election, or those of
     its own successor. But PostgreSQL can end only a whole connection. If the old transaction

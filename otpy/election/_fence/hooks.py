@@ -9,14 +9,15 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from functools import partial, wraps
+from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours.isolation import repeat_in_isolated_terms
-from otpy.election._fence.jobs import fenced_job
+from otpy.election._fence import jobs
 from otpy.election._fence.places import PLACES, Place
 from otpy.runtime._ending import origins
 from otpy.runtime._ending.loans import lend_to_thread, run_in_terms
@@ -32,7 +33,15 @@ DJANGO = "django.db.backends.base.base"
 DJANGO_POSTGRES = "django.db.backends.postgresql.base"
 INTERPRETERS = "concurrent.futures.interpreter"
 POOLS = "multiprocessing.pool"
-PROCESSES = "concurrent.futures.process"
+PROCESSES = "multiprocessing.process"
+# Each of these has a ``ProcessPoolExecutor``. joblib and scikit-learn use the last one.
+PROCESS_EXECUTORS = (
+    "concurrent.futures.process",
+    "loky.process_executor",
+    "joblib.externals.loky.process_executor",
+)
+# The OS processes of these packages serve anybody, so only their jobs are fenced.
+POOL_PACKAGES = ("concurrent", "joblib", "loky", "multiprocessing")
 
 POOL_METHODS = (
     "apply_async",
@@ -61,6 +70,7 @@ def install(_argument: str = "") -> None:
         if _is_first("threads"):
             repeat_in_isolated_terms(install, "")
             _wrap(ThreadPoolExecutor, "submit", _submit)
+            _wrap(Future, "add_done_callback", _add_done_callback)
             _wrap(threading.Thread, "start", _start)
             sys.meta_path.insert(0, _AfterImport())
     for library, hook in LIBRARIES.items():
@@ -89,11 +99,15 @@ def _wrap(cls: type, name: str, wrapper: Callable[..., Any]) -> None:
 
 def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> Any:
     """Let a job carry its terms, because the pool's worker may serve other code too."""
-    terms = origins.current_terms()
-    if not _has_fence(terms) or isinstance(pool, _class(INTERPRETERS, "InterpreterPoolExecutor")):
+    if isinstance(pool, _class(INTERPRETERS, "InterpreterPoolExecutor")):
         return submit(pool, job, *args, **named)  # otpy cannot be imported in a subinterpreter
-    has_threads = isinstance(pool, (ThreadPoolExecutor, _class(POOLS, "ThreadPool")))
-    job = fenced_job(job, terms, is_copied=not has_threads)
+    terms = origins.current_terms()
+    if not isinstance(pool, (ThreadPoolExecutor, _class(POOLS, "ThreadPool"))):
+        job = jobs.for_os_process(job)  # isolated code has no terms here, but its parent has
+    elif _has_fence(terms):
+        job = jobs.for_thread(job, terms)
+    if not _has_fence(terms):
+        return submit(pool, job, *args, **named)
     # A thread that the pool starts now does not belong to the caller.
     result: Any = run_in_terms([], submit, pool, job, *args, **named)
     for term in terms if isinstance(pool, Executor) else ():
@@ -103,7 +117,22 @@ def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> An
 
 
 def _submit_to_pool(submit: Any, pool: Any, /, func: Any, *args: Any, **named: Any) -> Any:
+    """Submit a job to a ``Pool``, whose methods take their callbacks after three arguments."""
+    args = (*args[:2], *map(_callback, args[2:]))
+    named |= {name: _callback(named[name]) for name in named if name.endswith("callback")}
     return _submit(submit, pool, func, *args, **named)  # ``func`` may be given by its name
+
+
+def _add_done_callback(add: Any, future: Any, /, fn: Any) -> Any:
+    return add(future, _callback(fn))
+
+
+def _callback(callback: Any) -> Any:
+    """Let a callback carry its terms, because it may write, or submit more jobs as joblib's do."""
+    terms = origins.current_terms()
+    if callback is None or not _has_fence(terms):
+        return callback
+    return jobs.for_callback(callback, terms)
 
 
 def _class(module: str, name: str) -> Any:
@@ -120,12 +149,32 @@ def _hook_pools() -> None:
                 _wrap(Pool, name, _submit_to_pool)
 
 
-def _hook_process_executor() -> None:
-    from concurrent.futures.process import ProcessPoolExecutor
+def _hook_process_executor(module: str) -> None:
+    executor = import_module(module).ProcessPoolExecutor
+    with _LOCK:
+        if _is_first(module):
+            _wrap(executor, "submit", _submit)
+
+
+def _hook_processes() -> None:
+    from multiprocessing.process import BaseProcess
 
     with _LOCK:
         if _is_first(PROCESSES):
-            _wrap(ProcessPoolExecutor, "submit", _submit)
+            _wrap(BaseProcess, "start", _start_process)
+
+
+def _start_process(start: Any, process: Any, /) -> Any:
+    """Let a ``multiprocessing.Process`` work for the terms of its starter, for its whole life."""
+    run = process.run
+    module = getattr(getattr(process, "_target", None) or run, "__module__", None) or ""
+    if module.partition(".")[0] in POOL_PACKAGES or (job := jobs.for_os_process(run)) is run:
+        return start(process)
+    process.run = job
+    try:
+        return start(process)
+    finally:
+        del process.run  # the child has its copy
 
 
 def _start(start: Any, thread: threading.Thread, /, *args: Any, **named: Any) -> Any:
@@ -250,7 +299,8 @@ LIBRARIES: dict[str, Callable[[], None]] = {
     DJANGO: _hook_django,
     DJANGO_POSTGRES: _hook_debug_cursor,
     POOLS: _hook_pools,
-    PROCESSES: _hook_process_executor,
+    PROCESSES: _hook_processes,
+    **{module: partial(_hook_process_executor, module) for module in PROCESS_EXECUTORS},
 }
 
 

@@ -1,6 +1,7 @@
 """How a job for a pool of threads or OS processes takes the fence along."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -8,17 +9,32 @@ from typing import Any
 from otpy.election._fence import leases
 from otpy.election._fence.mark import Mark, ReadOnly
 from otpy.election._reports import LOG
+from otpy.runtime._ending import origins
 from otpy.runtime._ending.loans import run_in_terms
 from otpy.runtime._ending.term import Term
 from otpy.terms.errors import LeaseLost
 from otpy.terms.texts import shown
 
 
-def fenced_job(job: Callable[..., Any], terms: list[Term], is_copied: bool) -> Callable[..., Any]:
-    """Return a job that works for these terms. ``is_copied`` says that its pool pickles it."""
-    if is_copied:
-        return partial(_run_copied, leases.marks_of(terms), job)
+def for_thread(job: Callable[..., Any], terms: list[Term]) -> Callable[..., Any]:
+    """Return a job that works for these terms on any thread."""
     return partial(_run, terms, job)
+
+
+def for_os_process(job: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a job that works for the caller's terms in another OS process, or else ``job``."""
+    marks = origins.with_terms(leases.marks_of)
+    return partial(_run_copied, marks, job) if marks else job
+
+
+def for_callback(callback: Callable[[Any], Any], terms: list[Term]) -> Callable[[Any], None]:
+    """Return a callback for a job's result that works for these terms."""
+
+    def call(result: Any) -> None:
+        with suppress(LeaseLost):  # it is logged, and would end the thread that serves a ``Pool``
+            _run(terms, callback, result)
+
+    return call
 
 
 def _run(terms: list[Term], job: Callable[..., Any], /, *args: Any, **named: Any) -> Any:
@@ -48,6 +64,6 @@ class CopiedTerm(leases.Claim):
 
     def lost(self, consequence: str) -> LeaseLost:
         return LeaseLost(
-            f"the term of {shown(self.name)} is over, or the role of this job in a pool of "
-            f"processes may not read {self.fence.place.table}, {consequence}"
+            f"the term of {shown(self.name)} is over, or the role of this job in another "
+            f"OS process may not read {self.fence.place.table}, {consequence}"
         )

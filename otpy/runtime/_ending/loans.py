@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from otpy.runtime._current import running_task
-from otpy.runtime._ending.origins import JOB, LOAN, Loan, current_loan, current_origin
+from otpy.runtime._ending.origins import JOB, JOB_LOAN, LOAN, Loan, current_loan, current_origin
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._watch.stalls import Timing, timing_of
 from otpy.runtime.process_state import Process
@@ -28,6 +28,7 @@ def run_in_terms(terms: list["Term"], function: Callable[..., T], /, *args: Any,
     """Call a function that works for these terms, whichever thread and context it has."""
     has_returned = is_cut_short = False
     earlier, JOB.loan = JOB.loan, Loan(terms, lambda: is_cut_short or not has_returned)
+    token = JOB_LOAN.set(JOB.loan)
     try:
         return function(*args, **named)
     except LeaseLost:
@@ -35,6 +36,7 @@ def run_in_terms(terms: list["Term"], function: Callable[..., T], /, *args: Any,
         raise
     finally:
         has_returned, JOB.loan = True, earlier
+        JOB_LOAN.reset(token)
 
 
 def lend_to_thread(thread: threading.Thread, terms: list["Term"]) -> None:

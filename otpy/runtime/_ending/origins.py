@@ -59,11 +59,14 @@ ORIGIN: ContextVar[Origin | None] = ContextVar("otpy_origin", default=None)
 # or a helper thread keeps the value of the callback that has started it.
 AFTER_TERM: ContextVar["Term | None"] = ContextVar("otpy_after_term", default=None)
 JOB = _Job()  # the loan of the executor's job that this thread runs
+# The same loan, for what the job hands to another thread together with its context.
+JOB_LOAN: ContextVar[Loan | None] = ContextVar("otpy_job_loan", default=None)
 LOAN = "_otpy_loan"  # the attribute in which a ``Thread`` has the loan of its starter
 
 
 def _forked() -> None:
     ORIGIN.set(None)
+    JOB_LOAN.set(None)
     JOB.loan = None
     vars(threading.current_thread()).pop(LOAN, None)
 
@@ -91,7 +94,8 @@ def current_terms() -> list["Term"]:
     """Return the terms for which the calling code works, the innermost first."""
     # The fence asks before each statement, so a web request gets its answer without further calls.
     is_plain = THREAD.proc is None and TASK_PROCESS.get() is None and ORIGIN.get() is None
-    if is_plain and JOB.loan is None and not hasattr(threading.current_thread(), LOAN):
+    is_in_job = JOB.loan is not None or JOB_LOAN.get() is not None
+    if is_plain and not is_in_job and not hasattr(threading.current_thread(), LOAN):
         return []
     origin = current_origin()
     if (loan := current_loan(origin)) is not None:
@@ -103,8 +107,11 @@ def current_loan(origin: Origin | None) -> Loan | None:
     """Return the loan under which the calling code works, given its origin."""
     if JOB.loan is not None or origin is not None:
         return JOB.loan
+    loan: Loan | None = JOB_LOAN.get()
+    if loan is not None and loan.lasts():
+        return loan
     thread = threading.current_thread()
-    loan: Loan | None = getattr(thread, LOAN, None)
+    loan = getattr(thread, LOAN, None)
     if loan is not None and not loan.lasts():
         delattr(thread, LOAN)
         return None

@@ -1,5 +1,6 @@
 """Jobs of executors and plain threads work for a term only as long as they serve its code."""
 
+import asyncio
 import contextvars
 import multiprocessing
 import queue
@@ -11,7 +12,7 @@ from multiprocessing.pool import ThreadPool
 import pytest
 from sqlalchemy import NullPool, create_engine
 
-from otpy import Task, election, gen_server, process, supervisor
+from otpy import Task, election, gen_server, process, supervisor, task
 from otpy.election import LeaseLost
 from otpy.runtime._ending.origins import current_terms
 from otpy.testing import eventually
@@ -108,7 +109,7 @@ def test_a_thread_is_fenced_until_the_callback_that_started_it_returns(shop, job
     writer = partial(attempt, shop.engine())
     shared, leader = threading.Thread(target=serve), shop.leader(job=job)
     assert inside(leader, process.blocking, tick) == ("refused", "refused")
-    eventually(lambda: not leads(leader))
+    inside(leader, int)  # the earlier callback has now returned
     assert ask(writer) == "written"
     assert inside(leader, process.blocking, ask, writer) == "written"
     requests.put(None)
@@ -178,3 +179,93 @@ def test_other_pools_fence_the_jobs_of_a_term_and_no_others(shop, kind):
         shop.successor()
         assert inside(old, run, pool, url) == "refused"
         assert run(pool, url) == "written"
+
+
+def in_a_pool_of_processes(url):
+    with ProcessPoolExecutor(1, SPAWN) as pool:
+        return pool.submit(attempt_at, url).result()
+
+
+def report_attempt(url, results):
+    results.put(attempt_at(url))
+
+
+def in_a_process(url, method="spawn"):
+    context = multiprocessing.get_context(method)
+    results = context.Queue()
+    child = context.Process(target=report_attempt, args=(url, results))
+    child.start()
+    child.join(60)
+    return results.get(timeout=60)
+
+
+@pytest.mark.parametrize("run", [in_a_pool_of_processes, partial(in_a_process, method="fork")])
+def test_isolated_code_passes_its_term_on_to_os_processes(shop, run):
+    def in_isolated_task():
+        return task.await_(task.async_(run, shop.server.url(), isolated=True), 60)
+
+    old = shop.leader()
+    assert inside(old, in_isolated_task) == "written"
+    shop.successor()
+    assert inside(old, in_isolated_task) == "refused"
+
+
+def test_a_process_is_fenced_unless_it_is_the_worker_of_a_pool(shop):
+    old, url = shop.leader(), shop.server.url()
+    with inside(old, SPAWN.Pool, 1) as pool:
+        shop.successor()
+        assert inside(old, in_a_process, url) == "refused"
+        assert pool.apply(attempt_at, [url]) == "written"
+    assert shop.invoices() == 1
+
+
+@pytest.mark.parametrize("backend", ["loky", "threading"])
+def test_joblib_fences_the_jobs_that_it_submits_late(shop, backend):
+    joblib = pytest.importorskip("joblib")
+    loky = pytest.importorskip("joblib.externals.loky")
+    shop.cleanup.callback(lambda: loky.get_reusable_executor(reuse=True).shutdown())
+
+    def run():
+        parallel = joblib.Parallel(2, backend, batch_size=1, pre_dispatch=1)
+        return set(parallel(joblib.delayed(attempt_at)(shop.server.url()) for _ in range(6)))
+
+    old = shop.leader()
+    shop.successor()
+    assert inside(old, run) == {"refused"}
+    assert run() == {"written"}
+
+
+def test_the_callback_of_a_job_is_fenced_and_its_refusal_ends_no_pool(shop):
+    engine, old, may_finish = shop.engine(), shop.leader(), threading.Event()
+
+    def bill(_):
+        write(engine)
+
+    with ThreadPoolExecutor(1) as threads, ThreadPool(1) as pool:
+        inside(old, lambda: threads.submit(may_finish.wait, 60).add_done_callback(bill))
+        inside(old, lambda: pool.apply_async(may_finish.wait, [60], callback=bill))
+        inside(old, pool.apply_async, may_finish.wait, [60], {}, bill)
+        shop.successor()
+        may_finish.set()
+        pool.apply_async(int, callback=bill).get(60)
+    assert shop.invoices() == 1
+
+
+def test_a_coroutine_that_a_job_hands_to_another_loop_is_fenced(shop):
+    engine, old, loop = shop.engine(), shop.leader(), asyncio.new_event_loop()
+
+    async def bill():
+        return attempt(engine)
+
+    def on_the_loop():
+        return asyncio.run_coroutine_threadsafe(bill(), loop).result(60)
+
+    with ThreadPoolExecutor(2) as threads:
+        threads.submit(loop.run_forever)
+        shop.successor()
+        try:
+            outcomes = inside(old, threads.submit, on_the_loop).result(), on_the_loop()
+        finally:
+            loop.call_soon_threadsafe(loop.stop)
+    loop.close()
+    assert outcomes == ("refused", "written")
