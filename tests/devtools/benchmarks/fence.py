@@ -1,6 +1,7 @@
 """What the fence adds to a statement, in a web request and in a leader."""
 
 import json
+import os
 import tempfile
 from collections import defaultdict
 from pathlib import Path
@@ -15,9 +16,24 @@ from tests.helpers.paths import ROOT
 PROGRAM = Path(__file__).with_name("fence_ends.py")
 
 
+def fence(plan: Plan) -> list[Figure]:
+    """The time beyond that of the same program without an election.
+
+    On Linux the program and PostgreSQL share one core, because the time to wake another core varies
+    by more than the fence costs.
+    """
+    if not hasattr(os, "sched_setaffinity"):
+        return fence_costs(plan)
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, [min(cores)])
+    try:
+        return fence_costs(plan)
+    finally:
+        os.sched_setaffinity(0, cores)
+
+
 @with_postgres
-def fence(plan: Plan, server: Any) -> list[Figure]:
-    """The time beyond that of the same program without an election."""
+def fence_costs(plan: Plan, server: Any) -> list[Figure]:
     times = defaultdict(list)
     for where in ["alone", "beside", "term"] * plan.rounds:
         with tempfile.TemporaryDirectory() as home:
