@@ -160,9 +160,7 @@ class _OpenTelemetry:
         )
 
     @contextmanager
-    def _sent(
-        self, me: Process, request: Any, kind: SpanKind, method: str
-    ) -> Generator[_Present, None, None]:
+    def _sent(self, me: Process, request: Any, kind: SpanKind, method: str) -> Generator[_Present]:
         span = self._tracer.start_span(method, kind=kind, attributes=_attributes(method))
         try:
             yield _Request(me, span, request)

@@ -17,7 +17,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       - name: Check that the tag is the package's version
         run: grep -Fx "__version__ = \"${GITHUB_REF_NAME#v}\"" otpy/__init__.py
       - run: .ci/release

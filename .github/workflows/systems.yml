@@ -19,7 +19,7 @@ jobs:
           fetch-depth: 0 # some tests run the releases
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       - run: python -m pip install . tox
       - run: otpy demo
       - run: tox

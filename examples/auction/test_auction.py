@@ -19,7 +19,7 @@ SERVER = [sys.executable, "-m", "uvicorn", "examples.auction.app:app", "--port",
 
 
 @contextmanager
-def server(folder: Path) -> Generator[str, None, None]:
+def server(folder: Path) -> Generator[str]:
     """Yield the address of a server with its database and a new log in a folder; then kill it."""
     own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))  # no other node joins
     env = {**os.environ, **own, "AUCTION_STORE": f"sqlite:///{folder}/auctions.db"}

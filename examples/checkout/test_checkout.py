@@ -19,7 +19,7 @@ SERVER = [sys.executable, "-m", "uvicorn", "examples.checkout.app:app", "--port"
 
 
 @contextmanager
-def server(folder: Path, log: str = "log") -> Generator[Path, None, None]:
+def server(folder: Path, log: str = "log") -> Generator[Path]:
     """Start a server with its database in a folder, and yield its new log; then kill it."""
     own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))  # no other node joins
     env = {**os.environ, **own, "CHECKOUT_STORE": f"sqlite:///{folder}/checkout.db"}

@@ -228,7 +228,7 @@ class PoolSupervisor(Supervisor):
 
 
 @contextmanager
-def connection(pool: str, timeout: float | None = 5.0) -> Generator[Pid, None, None]:
+def connection(pool: str, timeout: float | None = 5.0) -> Generator[Pid]:
     """A connection that nobody else has, for a block. Raises ``CallTimeout`` if none is free.
 
     If the block fails, the connection is closed, and another takes its place.

@@ -24,7 +24,7 @@ ANSWER_TIMEOUT = 5.0  # seconds
 
 
 @contextmanager
-def observing(nodes: list[str], **options: Any) -> Generator[list[str], None, None]:
+def observing(nodes: list[str], **options: Any) -> Generator[list[str]]:
     """Be a hidden node meanwhile; gives all members that these nodes see, and themselves."""
     name = f"observer-{os.getpid()}@127.0.0.1"
     with start_node(name, hidden=True, **options) as here, here.attached():

@@ -2,7 +2,7 @@
 
     elixir --name shop@127.0.0.1 --cookie secret -S mix phx.server
 
-    pip install . onnxruntime tokenizers huggingface_hub    # in another terminal
+    pip install . onnxruntime tokenizers huggingface_hub    # in another terminal, on Python 3.14
     BEAM_COOKIE=secret python -m examples.product_search
 
 The model (90 MB) is downloaded from Hugging Face once; ``--model FOLDER`` takes it from a folder.

@@ -3,9 +3,6 @@
 A small language model turns each text into a vector. Similar meanings have similar vectors.
 """
 
-# The types of the newest NumPy need Python 3.12.
-# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
-
 import csv
 from collections.abc import Sequence
 from pathlib import Path

@@ -122,9 +122,7 @@ def check_has_cookie(options: MeshOptions) -> None:
 
 
 @contextmanager
-def applied(
-    name: str, options: Options, seconds: float
-) -> Generator[tuple[str, Options], None, None]:
+def applied(name: str, options: Options, seconds: float) -> Generator[tuple[str, Options]]:
     """Yield the node's name and options. This implements ``distribution.start.joining``."""
     check_setting(options)
     _check_rest(name, options)

@@ -147,8 +147,8 @@ class TlsFiles:
         try:
             context = ssl.create_default_context(cafile=ca, capath=self._folder)
             if ca or self._folder:
-                # Python 3.13 refuses an authority without optional extensions, though etcdctl
-                # and kubectl accept it. Chain and host are verified anyway.
+                # Python refuses an authority without optional extensions, though etcdctl and
+                # kubectl accept it. Chain and host are verified anyway.
                 context.verify_flags &= ~ssl.VERIFY_X509_STRICT
             if cert is not None:
                 context.load_cert_chain(cert, key, password="")  # else OpenSSL would ask for one
@@ -163,6 +163,6 @@ class TlsFiles:
 def _version(file: File) -> tuple[int, ...]:
     try:
         found = os.stat(file)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ()
     return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns

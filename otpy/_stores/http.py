@@ -196,7 +196,7 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
         *,
         first: float,
         silence: float = INFINITE,
-    ) -> Generator[bytes, None, None]:
+    ) -> Generator[bytes]:
         """Yield the lines of an answer that goes on, until it ends or ``seconds`` have passed.
 
         The first item is the status as bytes. Raises ``StoreError`` as ``ask``, also if the answer

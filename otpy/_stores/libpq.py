@@ -115,6 +115,6 @@ def _verbosity_function() -> Callable[..., object] | None:
     try:
         library = ctypes.CDLL(linked_library(file, "libpq") if file else find_libpq_full_path())
         function: Callable[..., object] = library.PQsetErrorVerbosity
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return function

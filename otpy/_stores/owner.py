@@ -19,7 +19,7 @@ _STATE: ContextVar[dict[Any, Any] | None] = ContextVar("otpy_store_state", defau
 
 
 @contextmanager
-def without_node(state: dict[Any, Any]) -> Generator[None, None, None]:
+def without_node(state: dict[Any, Any]) -> Generator[None]:
     """Let a block use connections that no process owns. The caller must close them.
 
     ``state`` holds the shared objects that the node would otherwise keep.

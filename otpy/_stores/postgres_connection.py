@@ -69,7 +69,7 @@ class _Cursor(psycopg.Cursor[Row]):
             yield from super().stream(*args, **kwargs)
 
     @contextmanager
-    def copy(self, *args: Any, **kwargs: Any) -> Generator[psycopg.Copy, None, None]:
+    def copy(self, *args: Any, **kwargs: Any) -> Generator[psycopg.Copy]:
         with self._occupied(), super().copy(*args, **kwargs) as copy:
             yield copy
 
@@ -124,7 +124,7 @@ class Connection(psycopg.Connection[Row]):
         super().close()
 
     @contextmanager
-    def pipeline(self) -> Generator[psycopg.Pipeline, None, None]:
+    def pipeline(self) -> Generator[psycopg.Pipeline]:
         """Do what psycopg's method does, inside ``occupied``."""
         with self.occupied(), super().pipeline() as pipeline:
             yield pipeline

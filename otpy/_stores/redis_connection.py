@@ -106,7 +106,7 @@ def _attach_parser(connection: Any) -> None:
 
 
 @contextmanager
-def _translated_errors() -> Generator[None, None, None]:
+def _translated_errors() -> Generator[None]:
     try:
         yield
     except exceptions.TimeoutError:
@@ -194,7 +194,7 @@ class Primary(Dialer[RedisUrl, Connection]):
         return connection
 
     @contextmanager
-    def _failing_over(self) -> Generator[None, None, None]:
+    def _failing_over(self) -> Generator[None]:
         try:
             yield
         except StoreError as error:

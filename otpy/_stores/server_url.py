@@ -175,7 +175,7 @@ class Tls:
 
 
 @contextmanager
-def needing(store: str, driver: str, extra: str) -> Generator[None, None, None]:
+def needing(store: str, driver: str, extra: str) -> Generator[None]:
     """Surround the import of a store's driver. Raises ``StoreRefused`` if it is not installed."""
     try:
         yield

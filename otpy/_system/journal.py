@@ -26,7 +26,7 @@ def is_journal(stream: object) -> bool:
         return False
     try:
         status = os.fstat(stream.fileno())
-    except (OSError, ValueError):  # it has no descriptor, or is closed
+    except OSError, ValueError:  # it has no descriptor, or is closed
         return False
     return journal == f"{status.st_dev}:{status.st_ino}"
 

@@ -86,5 +86,5 @@ def prctl_result(option: int, first: int, second: int = 0) -> int:
         import ctypes
 
         return int(ctypes.CDLL(None).prctl(option, first, second, 0, 0))
-    except (ImportError, OSError):  # this Python has no ctypes, or is linked statically
+    except ImportError, OSError:  # this Python has no ctypes, or is linked statically
         return -1

@@ -48,7 +48,7 @@ def usage_by_ps(pid: int) -> Usage | None:
         done = subprocess.run(
             command, capture_output=True, text=True, timeout=PS_TIMEOUT, check=True
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     kilobytes, time = done.stdout.split()
     days, _, clock = time.rpartition("-")

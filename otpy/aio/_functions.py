@@ -93,7 +93,7 @@ async def call(
     if target is not None and target.limit is not None and target.limit.only_seals:
         try:
             sent = target.limit.sealed(me, request)
-        except (NotSendable, WouldBlockLoop):  # the request's ``__getstate__`` may need to wait
+        except NotSendable, WouldBlockLoop:  # the request's ``__getstate__`` may need to wait
             sent = NOTHING
         if sent is NOTHING:
             return await run_sync(gen_server.call, server, request, timeout, wait)

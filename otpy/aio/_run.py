@@ -103,7 +103,7 @@ class process:
 
 
 @asynccontextmanager
-async def attached(node: Node | None = None) -> AsyncGenerator[Pid, None]:
+async def attached(node: Node | None = None) -> AsyncGenerator[Pid]:
     """Give the current asyncio task a pid and a mailbox for the length of a block.
 
     Use this when an ordinary asyncio task has to receive messages::

@@ -205,7 +205,7 @@ class _Tree:
         )
 
     @asynccontextmanager
-    async def running(self, host: WebHost) -> AsyncGenerator[Node, None]:
+    async def running(self, host: WebHost) -> AsyncGenerator[Node]:
         """Run the tree while the block runs."""
         near = self.node
         if self.starter is not None:
@@ -278,7 +278,7 @@ def _node_here() -> Node | None:
 
 
 @asynccontextmanager
-async def _process_of(node: Node, is_new: bool = False) -> AsyncGenerator[None, None]:
+async def _process_of(node: Node, is_new: bool = False) -> AsyncGenerator[None]:
     """Make the task a process of ``node`` while the block runs, even if it is one elsewhere."""
     me = TASK_PROCESS.get()
     if me is not None and me.node is node and me.alive and not is_new:
@@ -296,7 +296,7 @@ async def _process_of(node: Node, is_new: bool = False) -> AsyncGenerator[None, 
 @asynccontextmanager
 async def _stopping_after(
     host: WebHost, node: Node, keeper: asyncio.Task[None], with_node: bool
-) -> AsyncGenerator[None, None]:
+) -> AsyncGenerator[None]:
     """Stop the supervision tree after the block.
 
     As soon as the server gets the signal to stop, the tree takes over no more work. This matters
@@ -331,7 +331,7 @@ async def _stopping_after(
 
 
 @contextmanager
-def _at_stop_signals(notify: Callable[[], object]) -> Generator[None, None, None]:
+def _at_stop_signals(notify: Callable[[], object]) -> Generator[None]:
     """Call ``notify`` on SIGTERM and SIGINT while the block runs, before the server's handlers."""
     handlers: dict[int, tuple[Any, Any]] = {}
     running = True
@@ -436,7 +436,7 @@ def lifespan(
     tree = _Tree(children, arg, **options)
 
     @asynccontextmanager
-    async def span(_app: Any) -> AsyncGenerator[dict[str, Any], None]:
+    async def span(_app: Any) -> AsyncGenerator[dict[str, Any]]:
         async with tree.running(WebHost(tree.shutdown, LOG)) as node:
             yield {"otpy_node": node}
 

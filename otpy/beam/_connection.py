@@ -532,7 +532,7 @@ class BeamConnection:
         control, _ = self.frames.unpack(beginning)
         try:
             about = f"{control[1]!r} to {control[-1]!r}"[:200]
-        except (IndexError, TypeError):
+        except IndexError, TypeError:
             about = "an unknown process"
         self.node.events.emit("message_unreadable", peer=self.name, why=why)
         LOG.error("%s: dropped a message of %s from %s, %s", self.node.name, self.name, about, why)

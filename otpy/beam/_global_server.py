@@ -451,7 +451,7 @@ def check(server: Pid, held: Iterable[tuple[Pid, Name]]) -> None:
     try:
         nodes = cluster(node)
         faces = [(face, is_known(node, nodes, face, name)) for face, name in held]
-    except (NotNow, RemoteError):
+    except NotNow, RemoteError:
         faces = [(face, None) for face, _ in held]
     gen_server.cast(server, Checked(tuple(faces)))
 

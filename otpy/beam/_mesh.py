@@ -204,7 +204,7 @@ class Beams:
         def register() -> None:
             try:
                 sock, _ = self._register()
-            except (NodeError, OSError):
+            except NodeError, OSError:
                 self.sockets.soon(self._register_later)
             else:
                 self.sockets.soon(lambda: self._registered(sock))

@@ -142,7 +142,7 @@ class TlsSocket(ssl.SSLSocket):
         try:
             with self.lock:
                 return super().recv(buflen, flags)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
 
     def recv_into(self, buffer: Any, nbytes: int | None = None, flags: int = 0) -> int:
@@ -153,7 +153,7 @@ class TlsSocket(ssl.SSLSocket):
         try:
             with self.lock:
                 return super().recv_into(buffer, nbytes, flags)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
 
     def send(self, data: Any, flags: int = 0) -> int:
@@ -161,7 +161,7 @@ class TlsSocket(ssl.SSLSocket):
         try:
             with self.lock:
                 return super().send(memoryview(data)[:ENCRYPT_BYTES], flags)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
 
 

@@ -28,21 +28,18 @@ IS_KNOWN_PYTHON = sys.implementation.name == "cpython" and sys.version_info < (3
 MAX_PATH = 6  # steps of a ``Path``, which could otherwise grow without end in a loop
 STARRED = 0x04 | 0x08  # the flags of code with ``*args``, and with ``**kwargs``
 STORES = ("STORE_FAST", "STORE_DEREF")
-RETURNS = ("RETURN_VALUE", "RETURN_CONST")
 JUMPS = ("JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT")
-ENDS = (*RETURNS, *JUMPS, "RAISE_VARARGS", "RERAISE")  # the next instruction does not follow these
+ENDS = ("RETURN_VALUE", *JUMPS, "RAISE_VARARGS", "RERAISE")  # the next instruction does not follow
 CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
-SUBSCRIPTS = ("BINARY_SUBSCR", "BINARY_SLICE")
 # Prefixes of instructions that leave the rest of the stack as it is.
 KEEPS = (
     *("POP_", "STORE_", "DELETE_", "JUMP_", "END_FOR", "END_SEND", "SEND", "CLEANUP_THROW", "NOP"),
-    *("NOT_TAKEN", "RESUME", "EXTENDED_ARG", "KW_NAMES", "PRECALL", "MAKE_CELL", "COPY_FREE_VARS"),
-    *("LIST_", "SET_ADD", "SET_UPDATE", "MAP_ADD", "DICT_", "LOAD_CLOSURE", "RETURN_GENERATOR"),
+    *("NOT_TAKEN", "RESUME", "EXTENDED_ARG", "MAKE_CELL", "COPY_FREE_VARS"),
+    *("LIST_", "SET_ADD", "SET_UPDATE", "MAP_ADD", "DICT_", "RETURN_GENERATOR"),
     *("MATCH_SEQUENCE", "MATCH_MAPPING", "GET_LEN"),
 )
 # Prefixes of instructions whose result has the origin ``COMPUTED``.
 COMPUTES = ("BUILD_", "BINARY_OP", "UNARY_", "FORMAT_", "COMPARE_OP", "IS_OP", "CONTAINS_OP")
-COMPREHENSIONS = ("<listcomp>", "<setcomp>", "<dictcomp>")  # these are functions in Python 3.11
 
 UNKNOWN = "unknown"
 COMPUTED = "computed"  # by an operator, a comprehension or a literal such as ``[x]``
@@ -114,9 +111,9 @@ class Flow:
     def returns(self) -> dict[int, Value]:
         """Return the value of each ``return``."""
         return {
-            offset: stack[-1] if one.opname == "RETURN_VALUE" else frozenset([Constant(one.argval)])
+            offset: stack[-1]
             for offset, stack in self.stacks.items()
-            if (one := self.instructions[offset]).opname in RETURNS
+            if self.instructions[offset].opname == "RETURN_VALUE"
         }
 
     def assignments(self, variable: str) -> dict[int, Value]:
@@ -145,9 +142,11 @@ class Flow:
         return found
 
     def _go(self, instruction: "Instruction", target: int, is_jump: bool) -> None:
+        import dis
+
         stack = self.stacks[instruction.offset].copy()
         variables = self._variables[instruction.offset].copy()
-        depth = len(stack) + _stack_effect(instruction, is_jump)
+        depth = len(stack) + dis.stack_effect(instruction.opcode, instruction.arg, jump=is_jump)
         self._run(instruction, stack, variables, depth)
         self.successors[instruction.offset].add(target)
         self._arrive(target, stack[:depth] + [ANYTHING] * (depth - len(stack)), variables)
@@ -191,12 +190,12 @@ class Flow:
             stack.append(_after(stack[-1], ITEM))
         elif name == "SWAP":
             stack[-1], stack[-arg] = stack[-arg], stack[-1]
-        elif name in ("LOAD_ATTR", "LOAD_METHOD"):
+        elif name == "LOAD_ATTR":
             stack[-1:] = [_after(stack[-1], one.argval)] * (depth - len(stack) + 1)
         elif name == "LOAD_SUPER_ATTR":
             method = _after(_after(stack[-3], Called(2 if arg & 2 else 0)), one.argval)
             stack[-3:] = [method] * (depth - len(stack) + 3)
-        elif name in SUBSCRIPTS or (name, one.argrepr) == ("BINARY_OP", ITEM):
+        elif name == "BINARY_SLICE" or (name, one.argrepr) == ("BINARY_OP", ITEM):
             stack[depth - 1] = _after(stack[depth - 1], ITEM)
         elif name == "GET_AWAITABLE":
             stack[-1] = _after(stack[-1], AWAIT)
@@ -211,21 +210,13 @@ class Flow:
 
     def _result(self, call: "Instruction", stack: list[Value], depth: int) -> Value:
         callee = stack[depth - 1] or stack[depth]  # the other place may hold NULL
-        match [*callee]:
-            case [Constant(CodeType() as code)] if code.co_name in COMPREHENSIONS:
-                return frozenset([COMPUTED])
-            case _ if call.opname == "CALL_FUNCTION_EX":
-                return _after(callee, Called(None))
-            case _:
-                keywords = self._keywords(call)
-                return _after(callee, Called((call.arg or 0) - len(keywords), keywords))
-
-    def _keywords(self, call: "Instruction") -> tuple[str, ...]:
-        before = self.instructions[self.preceding[call.offset]]
-        while before.opname in ("PRECALL", "EXTENDED_ARG"):
-            before = self.instructions[self.preceding[before.offset]]
-        has_keywords = call.opname == "CALL_KW" or before.opname == "KW_NAMES"
-        return self.code.co_consts[before.arg or 0] if has_keywords else ()
+        if call.opname == "CALL_FUNCTION_EX":
+            return _after(callee, Called(None))
+        keywords: tuple[str, ...] = ()
+        match [*stack[-1]]:
+            case [Constant(names)] if call.opname == "CALL_KW":
+                keywords = names
+        return _after(callee, Called((call.arg or 0) - len(keywords), keywords))
 
 
 def parameters_of(code: CodeType) -> tuple[str, ...]:
@@ -243,20 +234,6 @@ def _stored_names(instruction: "Instruction") -> tuple[str, ...]:
     if not instruction.opname.startswith(STORES):
         return ()
     return _names(instruction)[: instruction.opname.count("STORE")]
-
-
-def _stack_effect(instruction: "Instruction", is_jump: bool) -> int:
-    import dis
-
-    match instruction.opname:
-        case "RETURN_GENERATOR":
-            return 1
-        case "PRECALL":  # Python 3.11 counts the arguments here, although ``CALL`` takes them
-            return 0
-        case "CALL":
-            return -1 - (instruction.arg or 0)
-        case _:
-            return dis.stack_effect(instruction.opcode, instruction.arg, jump=is_jump)
 
 
 def _after(value: Value, step: str | Called) -> Value:
@@ -327,7 +304,7 @@ def constants_of(function: FunctionType) -> dict[str, Any]:
 
 
 def codes_in(code: CodeType) -> Iterator[CodeType]:
-    """Yield a function's code, and that of its inner functions and comprehensions."""
+    """Yield a function's code, and that of its inner functions and generators."""
     yield code
     for constant in code.co_consts:
         if isinstance(constant, CodeType):

@@ -175,7 +175,7 @@ class RequestMethod(Generic[S, P, T_co]):
                 code, at = caller.f_code.co_code, caller.f_lasti + 2
                 while not code[at]:  # skip the inline caches of the call
                     at += 2
-            except (ValueError, IndexError):  # no Python code has called this function
+            except ValueError, IndexError:  # no Python code has called this function
                 pass
             else:
                 if code[at] == POP_TOP:

@@ -14,33 +14,16 @@ A state that is left out stays unchanged. ``timeout`` is seconds or a ``timedelt
 
 import enum
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
 from otpy.terms.values import UNSET as UNSET
-from otpy.terms.values import Seconds, is_tuple
+from otpy.terms.values import Seconds
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
-if TYPE_CHECKING:
-    import typing_extensions
-
-    R_co = typing_extensions.TypeVar("R_co", covariant=True, default=Any)
-else:
-    R_co = TypeVar("R_co", covariant=True)  # defaults need Python 3.13
-
-
-class _WithReply:
-    """Makes the type of the reply optional at run time: ``Reply[S]`` is ``Reply[S, Any]``."""
-
-    __slots__ = ()
-
-    def __class_getitem__(cls, types: Any) -> Any:
-        given: Any = types if is_tuple(types) else (types,)
-        generic: Any = super()
-        lacks_reply = len(given) == 1 and cls in (Reply, Stop)
-        return generic.__class_getitem__((*given, Any) if lacks_reply else given)
+R_co = TypeVar("R_co", covariant=True, default=Any)
 
 
 class Ok(msgspec.Struct, Generic[S_co]):
@@ -61,7 +44,7 @@ class Ok(msgspec.Struct, Generic[S_co]):
     hibernate: bool = False
 
 
-class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co]):
+class Reply(msgspec.Struct, Generic[S_co, R_co]):
     """A result that answers the call with ``reply``, and replaces the state with ``state``.
 
     If you leave ``state`` out, the state stays as it is. The other options are those of ``Ok``. In
@@ -88,7 +71,7 @@ class NoReply(msgspec.Struct, Generic[S_co]):
     hibernate: bool = False
 
 
-class Stop(msgspec.Struct, _WithReply, Generic[S_co, R_co]):
+class Stop(msgspec.Struct, Generic[S_co, R_co]):
     """A result that ends the server with the exit reason ``reason``, such as "normal".
 
     The server first runs ``terminate``, with ``state`` if you give one. It then sends ``reply`` to

@@ -78,7 +78,7 @@ def start(me: Process, name: str, given: NodeOptions) -> None:
         is_first = "global" not in node.name_services
         try:
             start_global_names(node, mesh, options, folder)
-        except (NodeError, OSError):  # the ``state_dir`` or the database cannot be used
+        except NodeError, OSError:  # the ``state_dir`` or the database cannot be used
             _stop(node)
             raise
         if is_first:

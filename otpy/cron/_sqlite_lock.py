@@ -35,7 +35,7 @@ class JobLock:
         self._revoking = threading.Lock()
 
     @contextmanager
-    def held(self, connection: sqlite3.Connection) -> Generator[None, None, None]:
+    def held(self, connection: sqlite3.Connection) -> Generator[None]:
         """Surround the statements of a job. Raises ``StoreError`` if ``revoke`` has undone them."""
         connection.set_trace_callback(self._note_activity)
         connection.set_progress_handler(self._note_activity, PROGRESS_STEPS)

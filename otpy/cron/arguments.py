@@ -129,7 +129,7 @@ def bind(
     args, kwargs = list(args), dict(kwargs)
     try:
         found = signature(job)
-    except (TypeError, ValueError):  # C code that does not declare its parameters
+    except TypeError, ValueError:  # C code that does not declare its parameters
         return args, kwargs
     if SLOT in found.parameters and SLOT not in kwargs:
         place = list(found.parameters).index(SLOT)

@@ -164,5 +164,5 @@ def _parameters(job: Callable[..., Any], follow_wrapped: bool = True) -> list[in
     """Return the parameters of a function; none for C code that does not declare them."""
     try:
         return list(signature(job, follow_wrapped).parameters.values())
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return []

@@ -10,7 +10,7 @@ from otpy.runtime.framework import JOINED
 
 
 @contextmanager
-def closing_connections() -> Generator[None, None, None]:
+def closing_connections() -> Generator[None]:
     """Return the connections that Django keeps for the job's thread, which ends with the job."""
     has_own_thread = not current().node.simulated
     try:

@@ -60,7 +60,7 @@ class Definition:
             fields = json.loads(text)
             if (found := fields.pop("format")) == FORMAT:
                 return cls(**fields)
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        except ValueError, TypeError, KeyError, AttributeError, RecursionError:
             raise BadArgument("its row in the ledger is damaged") from None
         raise BadArgument(f"a later version of otpy has written it (format {shown(found)})")
 

@@ -128,7 +128,7 @@ class Attempt:
         return _waiting(_elsewhere, "thread", self._run_plain)
 
     @contextmanager
-    def _job(self) -> Generator[None, None, None]:
+    def _job(self) -> Generator[None]:
         """Surround the job's own code, so that the hook sees ``sys.exit(0)`` as a success."""
         try:
             yield
@@ -138,7 +138,7 @@ class Attempt:
                 raise
 
     @contextmanager
-    def _judged(self) -> Generator[None, None, None]:
+    def _judged(self) -> Generator[None]:
         """Surround the hook and the job, and note whether both have succeeded."""
         try:
             yield

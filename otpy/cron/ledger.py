@@ -170,7 +170,7 @@ class Ledger:
         return Backlog({}) if self.survey is None else self.survey.backlog
 
     @contextmanager
-    def turn(self) -> Generator["Turn", None, None]:
+    def turn(self) -> Generator["Turn"]:
         """Begin a transaction."""
         turn = None
         try:
@@ -194,7 +194,7 @@ class Ledger:
         self.closed += [*recovered, *turn.closed]
 
     @contextmanager
-    def read_only_turn(self) -> Generator["Turn", None, None]:
+    def read_only_turn(self) -> Generator["Turn"]:
         """Begin a turn without the lock. Its first write leaves the block, and it stays incomplete.
 
         Other nodes may commit between two of its queries.
@@ -205,7 +205,7 @@ class Ledger:
             turn.is_complete = True
 
     @contextmanager
-    def write_only_turn(self, only_whole_rows: bool) -> Generator["Turn", None, None]:
+    def write_only_turn(self, only_whole_rows: bool) -> Generator["Turn"]:
         """Begin a turn that reads nothing, so that it holds the lock as briefly as possible."""
         begin = self.database.overwriting if only_whole_rows else self.database.turn
         with self._noting_failure(), ExitStack() as held, begin() as made:
@@ -226,7 +226,7 @@ class Ledger:
         return dict(rows) if all(name in COUNTERS for name, _ in rows) else None
 
     @contextmanager
-    def _noting_failure(self) -> Generator[None, None, None]:
+    def _noting_failure(self) -> Generator[None]:
         try:
             yield
         except StoreError:

@@ -217,7 +217,7 @@ class MySQLDatabase(Database):
         return bool(self._ask(COUNT_TABLES) == [(len(TABLES),)])
 
     @contextmanager
-    def transaction(self, exclusive: bool = True) -> Generator[MySQLTransaction, None, None]:
+    def transaction(self, exclusive: bool = True) -> Generator[MySQLTransaction]:
         if not exclusive:
             with self._of_job() as of_job:
                 yield of_job
@@ -227,13 +227,13 @@ class MySQLDatabase(Database):
             yield made
 
     @contextmanager
-    def turn(self) -> Generator[MySQLTransaction, None, None]:
+    def turn(self) -> Generator[MySQLTransaction]:
         with self.reading() as made:
             made.write(STATE_FORMAT)  # this locks its row, also if the table was emptied
             yield made
 
     @contextmanager
-    def reading(self) -> Generator[MySQLTransaction, None, None]:
+    def reading(self) -> Generator[MySQLTransaction]:
         import pymysql
 
         made = MySQLTransaction(self._connected(), self.request_timeout, self._primary)
@@ -253,7 +253,7 @@ class MySQLDatabase(Database):
         return self._ask_with_time(translated(sql))[0]
 
     @contextmanager
-    def _of_job(self) -> Generator[JobTransaction, None, None]:
+    def _of_job(self) -> Generator[JobTransaction]:
         """Return a transaction on a connection of its own, and raise PyMySQL's errors."""
         import pymysql
 

@@ -144,7 +144,7 @@ class PostgresTransaction(EncodedTransaction):
         self.change("SAVEPOINT otpy_text")
         try:
             return self.rows("SELECT ?", text) == [(text,)]
-        except (psycopg.DataError, UnicodeError):
+        except psycopg.DataError, UnicodeError:
             self.change("ROLLBACK TO otpy_text")
             return False
 
@@ -346,7 +346,7 @@ class PostgresDatabase(Database):
     # Transactions.
 
     @contextmanager
-    def transaction(self, exclusive: bool = True) -> Generator[PostgresTransaction, None, None]:
+    def transaction(self, exclusive: bool = True) -> Generator[PostgresTransaction]:
         if not exclusive:
             with self._of_job() as made:
                 yield made
@@ -356,7 +356,7 @@ class PostgresDatabase(Database):
             yield made
 
     @contextmanager
-    def turn(self) -> Generator[PostgresTransaction, None, None]:
+    def turn(self) -> Generator[PostgresTransaction]:
         with self.reading() as made:
             # A slot that a crash of the server could set back to "waiting" would run twice.
             made.write("SET LOCAL synchronous_commit = on")
@@ -364,7 +364,7 @@ class PostgresDatabase(Database):
             yield made
 
     @contextmanager
-    def reading(self) -> Generator[PostgresTransaction, None, None]:
+    def reading(self) -> Generator[PostgresTransaction]:
         import psycopg
 
         connection = self._connected()
@@ -414,7 +414,7 @@ class PostgresDatabase(Database):
         return StoreError(f"PostgreSQL: {why}")
 
     @contextmanager
-    def _of_job(self) -> Generator[PostgresTransaction, None, None]:
+    def _of_job(self) -> Generator[PostgresTransaction]:
         """Return a transaction whose statements may take any time, and raise psycopg's errors."""
         import psycopg
 
@@ -500,7 +500,7 @@ class _Heartbeat:
         connection.occupied = self._suspended
 
     @contextmanager
-    def _suspended(self) -> Generator[None, None, None]:
+    def _suspended(self) -> Generator[None]:
         """Lift the server's limit while no heartbeat can pass. Later heartbeats set it again."""
         with self._beating:
             if self._is_free():

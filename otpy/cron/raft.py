@@ -58,7 +58,7 @@ class RaftDatabase(Database):
         return True
 
     @contextmanager
-    def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
+    def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction]:
         if not exclusive:
             raise no_tables_of_jobs("Raft")
         copy = self._begin()
@@ -83,7 +83,7 @@ class RaftDatabase(Database):
             raise
 
     @contextmanager
-    def reading(self) -> Generator[SqliteTransaction, None, None]:
+    def reading(self) -> Generator[SqliteTransaction]:
         missed = None
         if self._version >= 0 and not self.nodes:  # another node's release may lack this query
             missed = self._query(partial(changes_since, self._version))

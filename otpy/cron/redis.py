@@ -90,7 +90,7 @@ class RedisDatabase(Database):
         return bool(self._ask("EXISTS", KEYS[0]))
 
     @contextmanager
-    def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
+    def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction]:
         if not exclusive:
             raise row_copy.no_tables_of_jobs("Redis")
         with self._in_copy(who := self._new_name()) as copy:
@@ -106,7 +106,7 @@ class RedisDatabase(Database):
             self._commit(copy, who, changes)
 
     @contextmanager
-    def overwriting(self) -> Generator[SqliteTransaction, None, None]:
+    def overwriting(self) -> Generator[SqliteTransaction]:
         with self._in_copy("") as copy:
             yield SqliteTransaction(copy)
             changes = row_copy.changed_rows(copy)
@@ -121,7 +121,7 @@ class RedisDatabase(Database):
         return f"{self._name} {secrets.token_hex(8)}"
 
     @contextmanager
-    def reading(self) -> Generator[SqliteTransaction, None, None]:
+    def reading(self) -> Generator[SqliteTransaction]:
         with self._in_copy("") as copy:
             yield SqliteTransaction(copy)
 
@@ -129,7 +129,7 @@ class RedisDatabase(Database):
         return fetch(self._history)
 
     @contextmanager
-    def _in_copy(self, who: str) -> Generator[sqlite3.Connection, None, None]:
+    def _in_copy(self, who: str) -> Generator[sqlite3.Connection]:
         """Begin a transaction in the copy, which is up to date, and undo it in the end."""
         self.is_full = False
         copy = self._copy = self._copy or row_copy.new_copy()

@@ -132,7 +132,7 @@ class Requests:
     # Transactions.
 
     @contextmanager
-    def _connected(self) -> Generator[None, None, None]:
+    def _connected(self) -> Generator[None]:
         if self._failure is not None:
             raise type(self._failure)(*self._failure.args)
         try:
@@ -143,7 +143,7 @@ class Requests:
             raise
 
     @contextmanager
-    def reading(self) -> Generator[Turn, None, None]:
+    def reading(self) -> Generator[Turn]:
         """Begin a transaction that changes nothing."""
         with self._connected(), self.ledger.database.reading() as made:
             yield Turn(self.ledger, made)

@@ -46,7 +46,7 @@ def no_tables_of_jobs(store: str) -> StoreRefused:
     )
 
 
-def _triggers() -> Generator[str, None, None]:
+def _triggers() -> Generator[str]:
     """Yield the triggers that note which rows a transaction has changed."""
     for table, columns in KEYS.items():
         for event, row in (("INSERT", "NEW"), ("UPDATE", "NEW"), ("DELETE", "OLD")):

@@ -114,7 +114,7 @@ class SqliteDatabase(SqliteFile, Database):
         return is_new
 
     @contextmanager
-    def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
+    def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction]:
         try:
             connection = self._connected()
             self._begin(connection)
@@ -135,7 +135,7 @@ class SqliteDatabase(SqliteFile, Database):
             raise  # as the user's own statements raised it
 
     @contextmanager
-    def reading(self) -> Generator[SqliteTransaction, None, None]:
+    def reading(self) -> Generator[SqliteTransaction]:
         try:
             connection = self._connected()
             try:
@@ -179,7 +179,7 @@ class MemoryDatabase(SqliteMemory, SqliteDatabase):
         self._first: MemoryDatabase | None = None  # kept alive, so that its id names no other one
 
     @contextmanager
-    def reading(self) -> Generator[SqliteTransaction, None, None]:
+    def reading(self) -> Generator[SqliteTransaction]:
         with self.transaction() as made:  # in memory, a reader would make a writer fail at once
             yield made
 

@@ -29,7 +29,7 @@ def read_zone(zone: object) -> tzinfo:
         return UTC
     try:
         return zoneinfo.ZoneInfo(name if HAS_EXACT_ZONE_NAMES else _spelled_exactly(name))
-    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):  # OSError: it is a folder
+    except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:  # OSError: it is a folder
         pass
     known = {one.lower(): one for one in zoneinfo.available_timezones()}
     if not known:

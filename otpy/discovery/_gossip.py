@@ -133,7 +133,7 @@ class OpenGossip:
             try:
                 # One byte more than allowed, so that a longer datagram is recognized.
                 datagram = self.socket.recv(gossip.MAX_PACKET + 1)
-            except (BlockingIOError, TimeoutError):
+            except BlockingIOError, TimeoutError:
                 return
             if self.machine.receive(datagram, self.clock.now()):
                 self.due = float("-inf")  # announce this node to the new one soon

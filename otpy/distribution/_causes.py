@@ -160,7 +160,7 @@ def _resolved(host: str) -> Address | None:
         return address
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, ValueError):  # ValueError means that the name cannot be encoded
+    except OSError, ValueError:  # ValueError means that the name cannot be encoded
         return None
     addresses = [ip_address(place[0]) for *_, place in found]
     return min(addresses, key=lambda address: address.version, default=None)

@@ -110,7 +110,7 @@ class Listener:
     def _accept(self, listener: socket.socket) -> None:
         try:
             self._poll(packet_sockets.accept(listener, MAX_FRAME), self._check_secret)
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             pass  # keep listening, so that another user's connection cannot cancel the offer
         except OSError as error:
             self._give_up(error)

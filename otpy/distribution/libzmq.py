@@ -35,7 +35,7 @@ def library(extension: str) -> Any:
         found.zmq_msg_data.restype = pointer
         for function in (found.zmq_msg_init, found.zmq_msg_data, found.zmq_msg_close):
             function.argtypes = (pointer,)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return found
 

@@ -233,7 +233,7 @@ def signal_around(first: bytes, last: bytes) -> tuple[Signal | Stream, int]:
         if kind in TRACED and first[0] == array_head(1 + len(kind.__struct_fields__))[0]:
             end, trace = end[:-_TRACE], end[-_TRACE:]
         return read_large(first[:at] + _NIL + _fields_behind(kind, end) + trace), at
-    except (IndexError, KeyError, struct.error):
+    except IndexError, KeyError, struct.error:
         raise DecodeError("no signal that can be large") from None
 
 
@@ -272,7 +272,7 @@ def _fields_behind(kind: type[Any], end: bytes) -> bytes:
         if end[at] in _BEGINNINGS:
             try:
                 decoder.decode(array_head(count) + end[at:])
-            except (ValueError, msgspec.MsgspecError):  # ValueErrors only since 0.20
+            except ValueError, msgspec.MsgspecError:  # ValueErrors only since 0.20
                 continue
             return end[at:]
     raise DecodeError(f"no {kind.__name__} ends like that")

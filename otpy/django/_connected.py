@@ -11,7 +11,7 @@ from otpy.wsgi._worker import WORKER
 
 
 @contextmanager
-def connected() -> Generator[None, None, None]:
+def connected() -> Generator[None]:
     """Join the workers' cluster for a block, so that a command or a shell can call your servers.
 
     ::

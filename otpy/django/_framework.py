@@ -55,7 +55,7 @@ class Django:
             _logging_errors(connection.close)
 
     @asynccontextmanager
-    async def scope(self) -> AsyncGenerator[None, None]:
+    async def scope(self) -> AsyncGenerator[None]:
         """Give the async ORM a thread, as for a request. It starts with the first query."""
         opened: list[object] = []
         outer = _OPENED.get()
@@ -107,7 +107,7 @@ class Django:
         return DatabaseStore()._otpy_table(name) if is_testing() else None
 
     @contextmanager
-    def beside_transaction(self, ledger: object, entry: str) -> Generator[None, None, None]:
+    def beside_transaction(self, ledger: object, entry: str) -> Generator[None]:
         """Refuse this thread's writes to any database other than the ledger's."""
         is_ours = isinstance(ledger, DatabaseLedger) and not isinstance(ledger, StandInLedger)
         covered = getattr(ledger, "using", None) if is_ours else None

@@ -108,9 +108,7 @@ class DatabaseLedger(Database):
         return super().read(sql) if is_testing() else self._inner.read(sql)
 
     @contextmanager
-    def _briefly(
-        self, made: AbstractContextManager[Transaction]
-    ) -> Generator[Transaction, None, None]:
+    def _briefly(self, made: AbstractContextManager[Transaction]) -> Generator[Transaction]:
         """Keep no connection in a test, because its database could not be dropped."""
         try:
             with made as opened:
@@ -120,7 +118,7 @@ class DatabaseLedger(Database):
                 self.close()
 
     @contextmanager
-    def _of_job(self) -> Generator["JobTransaction", None, None]:
+    def _of_job(self) -> Generator["JobTransaction"]:
         """Return a transaction on Django's connection of this thread, and raise Django's errors."""
         connection: Any = db.connections[self.using]
         if database_of_test(self.using, self._schema) is not None:
@@ -250,7 +248,7 @@ class JobTransaction:
         self.change(sql, *values)
 
     @contextmanager
-    def _executed(self, sql: str, values: tuple[Any, ...]) -> Generator[Any, None, None]:
+    def _executed(self, sql: str, values: tuple[Any, ...]) -> Generator[Any]:
         vendor = self.connection.vendor
         if isinstance(self._database, postgres.PostgresDatabase):
             sql = self._database.qualified(sql)

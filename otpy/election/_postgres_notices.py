@@ -35,7 +35,7 @@ def listen(url: Url, direct: Url | None, timeout: float, listener: Listener) -> 
                 try:
                     name, candidate = json.loads(payload)
                     listener.released(name, candidate)
-                except (ValueError, TypeError):  # somebody has sent it by hand
+                except ValueError, TypeError:  # somebody has sent it by hand
                     listener.released(None, "")
     process.sleep(FOREVER)
 

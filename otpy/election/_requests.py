@@ -125,7 +125,7 @@ def watch(
                     process.send(elector, ThreadlessWatch(process.self_pid(), changes))
                     return
             changed = changes.wait(seconds)
-        except (StoreError, NotDistributed):  # the requester reports it
+        except StoreError, NotDistributed:  # the requester reports it
             changed, pause = False, max(PAUSES.first, pause)
         except Exception:
             if pause < PAUSES.longest:  # then it has been logged often enough

@@ -102,7 +102,7 @@ class Extensions:
         """Return the time until which a term has been extended, or 0."""
         try:
             return int(self._path(token).read_bytes().removeprefix(EXTENSION_FORMAT))
-        except (FileNotFoundError, ValueError):  # a power cut may leave an empty file
+        except FileNotFoundError, ValueError:  # a power cut may leave an empty file
             return 0
 
     def write(self, token: int, next_end: Callable[[], int]) -> None:
@@ -263,7 +263,7 @@ class SqliteStore(Store[int]):
         return Latest(candidate if lasts else None, token, until, extended_until)
 
     @contextmanager
-    def _transaction(self, begin: str, timeout: float) -> Generator[sqlite3.Connection, None, None]:
+    def _transaction(self, begin: str, timeout: float) -> Generator[sqlite3.Connection]:
         deadline = clocks.monotonic() + timeout
         self.file.request_timeout = max(0.0, timeout)
         with self._store_errors(), closing(self.file):
@@ -274,7 +274,7 @@ class SqliteStore(Store[int]):
             connection.execute("COMMIT")
 
     @contextmanager
-    def _store_errors(self) -> Generator[None, None, None]:
+    def _store_errors(self) -> Generator[None]:
         try:
             yield
         except sqlite3.Error as error:

@@ -303,7 +303,7 @@ def _error(answer: Answer) -> tuple[int | None, str]:
         got: Any = json.loads(answer.body)
         error: Any = got["error"] if isinstance(got.get("error"), dict) else got  # streams nest it
         return int(error.get("code") or error["grpc_code"]), str(error.get("message"))
-    except (ValueError, KeyError, AttributeError, TypeError):
+    except ValueError, KeyError, AttributeError, TypeError:
         return None, answer.body[:500].decode(errors="replace").strip()
 
 

@@ -495,5 +495,5 @@ def _message(answer: Answer) -> str:
     """Return the reason that an answer gives, or the beginning of a page of a proxy."""
     try:
         return str(answer.json["message"])
-    except (StoreError, KeyError, TypeError):
+    except StoreError, KeyError, TypeError:
         return shown(answer.body[:200])

@@ -664,8 +664,8 @@ def select_replace(table: AnyTable, spec: Sequence[tuple[Pattern, Guards, Called
     return replaced
 
 
-# From Python 3.12 on, Ctrl-C in a comprehension leaves the lock of a ``with`` around it held. So no
-# comprehension stands in such a block.
+# Ctrl-C in a comprehension leaves the lock of a ``with`` around it held. So no comprehension stands
+# in such a block.
 
 
 def _swapped(table: Table, new: list[tuple[Key, Row, Row]]) -> tuple[list[Key], list[Row]]:

@@ -417,7 +417,7 @@ def _resolver_text(resolve: Resolver) -> str:
     elif callable(resolve):
         try:
             return function_text(resolve)
-        except (NotSendable, AttributeError):  # a lambda, or an object without a name
+        except NotSendable, AttributeError:  # a lambda, or an object without a name
             pass
     raise BadArgument(
         f"resolve={shown(resolve)}; expected random_exit_name, random_notify_name, notify_all_name "

@@ -193,7 +193,7 @@ class LeaseStore:
                 self._busy.release()
 
     @contextmanager
-    def _at_work(self) -> Generator[None, None, None]:
+    def _at_work(self) -> Generator[None]:
         with self._busy:
             try:
                 yield
@@ -274,7 +274,7 @@ def _unsealed(data: bytes, is_floor: bool) -> bytes:
         file = _unpack(data)
         items, place = _carrier(file, is_floor)
         carried = items[place]
-    except (ValueError, TypeError, LookupError):
+    except ValueError, TypeError, LookupError:
         file, items, place, carried = None, [], 0, None
     match carried:
         case [tag, str(digits), label, crc]:

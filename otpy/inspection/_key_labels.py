@@ -40,7 +40,7 @@ def key_from(label: str) -> Any:
         return label
     try:
         return _value(ast.parse(label, mode="eval").body)
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         return label
 
 

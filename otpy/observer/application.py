@@ -232,7 +232,7 @@ async def _act(observer: Observer, request: Request, may: Collection[str]) -> Re
     try:
         asked: Any = json.loads(body)
         order = {str(key): str(value) for key, value in asked.items()}
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         return refused("Expected a JSON object.", 400)
     act = partial(actions.act, observer.poller, action, order, visitor(request.scope))
     return JSONResponse(await asyncio.wrap_future(begin(act)), 200, SAFE)

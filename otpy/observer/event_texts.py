@@ -139,7 +139,7 @@ def describe_event(item: dict[str, Any]) -> dict[str, Any]:
     name, data, node = item["event"], item["data"], short_node(item["node"])
     try:
         about, text, why = DESCRIBERS[name](data)
-    except (KeyError, TypeError, ValueError, AttributeError):
+    except KeyError, TypeError, ValueError, AttributeError:
         about, text = name, ""
         why = ", ".join(f"{key}={value}" for key, value in data.items())
     return {

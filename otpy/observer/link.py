@@ -112,7 +112,7 @@ def owner() -> str:
     """Return the name of the user who runs this program."""
     try:
         return getpass.getuser()
-    except (OSError, KeyError):  # a container may have no name for its user
+    except OSError, KeyError:  # a container may have no name for its user
         return f"user {user_id()}"
 
 

@@ -62,9 +62,8 @@ The remaining rules matter less often:
   If it raises in ``process.receive``, the message stays in the mailbox. Still, prefer ``timeout=``
   to an alarm, which may also ring just after ``receive`` has returned. If a handler raises between
   two callbacks, nothing can catch the exception, so the server crashes.
-- While otpy runs a coroutine for that process, a handler's calls come from a separate process. On
-  Python 3.11, so do those of a destructor that interrupts a call. ``self_pid()`` still returns the
-  interrupted process, so you can wake it with a message.
+- While otpy runs a coroutine for that process, a handler's calls come from a separate process.
+  ``self_pid()`` still returns the interrupted process, so you can wake it with a message.
 - If another thread injects an ``Exception`` while otpy copies a value, otpy takes it for a failure
   of the copy, which may lose a received message. Exceptions of signal handlers are recognized.
 - A function that you pass to otpy normally runs in the child, and fails once the child has ended.

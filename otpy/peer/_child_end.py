@@ -18,7 +18,6 @@ only returns from plain calls of Python functions, because Python runs no handle
 
 import itertools
 import socket
-import sys
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
@@ -39,15 +38,13 @@ from otpy.peer._conversation import (
 )
 from otpy.peer._reentrant_wire import ReentrantWire
 from otpy.peer._wire import NOTHING, Frame, Packed, frame_of
-from otpy.runtime.signal_handlers import is_in_handler, raise_if_from_handler
+from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
     from otpy.peer._child import Child
 
 RECLAIM_INTERVAL = 0.005  # seconds between two checks whether a borrower has left its request
-# Python 3.11 also collects garbage inside ``recvmsg``, after the read and before its result exists.
-COLLECTS_IN_C = sys.version_info < (3, 12)
 
 
 class Access:
@@ -144,9 +141,7 @@ class ChildEnd(Conversation, Access):
     def is_available(self) -> bool:
         if self.loan is not None and not super().is_available():
             return False
-        if self._is_idle and not self.has_server:  # its process has ended, or has yet to begin
-            return False
-        return not (COLLECTS_IN_C and self._is_busy) or is_in_handler(above="_read")
+        return self.has_server or not self._is_idle  # else its process has ended, or not begun
 
     def value(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Any:
         number = next(self._numbers)

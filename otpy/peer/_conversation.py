@@ -221,7 +221,7 @@ class Conversation:
                     number = frame.head.pop()[0]
                     head, value, _ = self.handle(frame)
                     self.wire.send((*head, (number, ())), value)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             raise Gone from None
 
     def handle(self, request: Frame) -> tuple[Sequence[Any], Packed, BaseException | None]:

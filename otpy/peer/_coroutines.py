@@ -203,7 +203,7 @@ def replace_aio(child: "Child", module: ModuleType) -> None:
                     raise waiting.no_message(types, timeout) from None
 
     @asynccontextmanager
-    async def attached() -> AsyncGenerator[Pid, None]:
+    async def attached() -> AsyncGenerator[Pid]:
         yield child.pid_of(child.talk())
 
     async def sending(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

@@ -90,7 +90,7 @@ class Modules:
                 else:
                     load(name, file)
                 self._set_up_django(talk)  # the module may have called ``settings.configure``
-        except (Gone, ProcessExit):
+        except Gone, ProcessExit:
             raise
         except BaseException as error:  # noqa: BLE001 - a module may raise anything, or exit
             crash = Crash.of(error)

@@ -187,7 +187,7 @@ def _open_instances(module: str, class_name: str) -> list[Any]:
     try:
         kind = getattr(sys.modules[module], class_name)
         finalizers = sys.modules["multiprocessing.util"]._finalizer_registry.copy().values()
-    except (KeyError, AttributeError):  # the code has not imported it
+    except KeyError, AttributeError:  # the code has not imported it
         return []
     references = [getattr(finalizer, "_weakref", None) for finalizer in finalizers]
     owners = [reference() for reference in references if reference is not None]

@@ -145,7 +145,7 @@ class ParentEnd(Conversation):
                 self._resumed = self._resumed if number is None else number
             elif number in self._answers:
                 self._answers[number] = frame
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             raise Gone from None
 
     def _note(self, frame: Frame) -> None:

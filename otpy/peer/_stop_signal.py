@@ -83,7 +83,7 @@ class StopHandler:
         return signal.getsignal(self.number) == self.handle
 
     @contextmanager
-    def installed(self) -> Generator[None, None, None]:
+    def installed(self) -> Generator[None]:
         """Handle the signal during a block. Raises ``ProcessExit`` if the signal ends it."""
         signal.signal(self.number, self.handle)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [self.number])

@@ -9,7 +9,6 @@ import mmap
 import os
 import select
 import socket
-import sys
 from array import array
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -71,16 +70,7 @@ class Shared:
 
     def mapped(self) -> memoryview:
         """Return the memory. A write changes only the writer's copy."""
-        if sys.version_info >= (3, 13):
-            memory = mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY, trackfd=False)
-        else:
-            held = os.dup(self.fd)  # the mapping will hold this one for as long as the array lives
-            os.close(held)
-            memory = mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY)
-            if _is_scarce(held):
-                with memory:
-                    return memoryview(bytearray(memory))
-        return memoryview(memory)
+        return memoryview(mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY, trackfd=False))
 
 
 Part = bytes | bytearray | Shared  # an array has one of the last two

@@ -93,7 +93,7 @@ def own_copy(value: Any) -> Any:
         return value
     try:
         return decode(encode_stored(value))
-    except (NotSendable, DecodeError):
+    except NotSendable, DecodeError:
         return value  # only a process of this node can get it
 
 

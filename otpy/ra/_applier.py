@@ -276,7 +276,7 @@ class Applying:
         return self.addresses.nodes_of(self.members.names)
 
     @contextlib.contextmanager
-    def reporting_old_code(self, index: int) -> Generator[None, None, None]:
+    def reporting_old_code(self, index: int) -> Generator[None]:
         """Report it if the member ends because the cluster uses a newer version of the machine."""
         try:
             yield
@@ -360,7 +360,7 @@ class Applying:
         ):
             try:
                 self.load(copy)
-            except (DecodeError, MachineTooOld):
+            except DecodeError, MachineTooOld:
                 return  # the member has said which code it lacks
             text = "%s: this member goes on from the leader's state after the entry %d"
             LOG.warning(text, self.cluster, copy.index)

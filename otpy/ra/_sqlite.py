@@ -444,7 +444,7 @@ class SqliteStore(Store):
         return self._db
 
     @contextmanager
-    def _transaction(self) -> Generator[None, None, None]:
+    def _transaction(self) -> Generator[None]:
         """Write all or nothing. Raises ``DiskFull`` or ``RaftStoreError``."""
         db = self._connected()
         try:

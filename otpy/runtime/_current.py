@@ -92,12 +92,12 @@ running_loop: Callable[[], "asyncio.AbstractEventLoop | None"] = (
 )
 TASK_PROCESS: "ContextVar[TaskProcess | None]" = ContextVar("otpy_process", default=None)
 # True if a new thread begins with a copy of its starter's context, as on free-threaded builds.
-THREADS_INHERIT = bool(getattr(sys.flags, "thread_inherit_context", False))
+THREADS_INHERIT = bool(sys.flags.thread_inherit_context)
 
 
 def has_gil() -> bool:
     """Return whether Python runs with its global interpreter lock, which an import may enable."""
-    return bool(getattr(sys, "_is_gil_enabled", lambda: True)())
+    return sys._is_gil_enabled()
 
 
 def why_no_threads() -> str | None:

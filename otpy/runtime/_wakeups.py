@@ -30,10 +30,7 @@ LOCKS_SPIN = IS_FREE_THREADED
 
 
 class QueueLock:
-    """A lock that is free while its queue has an item.
-
-    Do not use it before Python 3.13, where a queue can miss a very short timeout and wait forever.
-    """
+    """A lock that is free while its queue has an item."""
 
     __slots__ = ("_queue", "release")
 
@@ -59,7 +56,7 @@ def best_lock() -> Callable[[], Any]:
         return threading.Lock
     try:
         from otpy._system.semaphores import HAS_SEMAPHORES, Semaphore
-    except (ImportError, OSError):  # this Python has no ctypes, or is linked statically
+    except ImportError, OSError:  # this Python has no ctypes, or is linked statically
         return QueueLock
     return Semaphore if HAS_SEMAPHORES else QueueLock
 

@@ -122,8 +122,6 @@ class Node:
     directly before a ``try``. otpy reports the following code, but cannot end it:
 
     - a call into C that does not return;
-    - on Python 3.11, a loop that is inside a call into C whenever otpy checks, for example in
-      ``time.sleep``, unless the process has lost its term;
     - code that otpy calls outside a process's own work: a log or telemetry handler, the ``close``
       of a resource, or the ``__eq__`` or ``__repr__`` of a value.
     """
@@ -519,7 +517,7 @@ class Node:
     # Running code on the node.
 
     @contextmanager
-    def attached(self) -> Generator[Pid, None, None]:
+    def attached(self) -> Generator[Pid]:
         """Make the current thread a process of this node for a block, and yield its pid.
 
         Inside ``with node.attached():``, the otpy functions that you call use this node. The

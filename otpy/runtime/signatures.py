@@ -1,33 +1,22 @@
 """Signatures and annotations of users' functions.
 
-From Python 3.14 on an annotation needs no quotes around a name that only the type checker imports.
+An annotation needs no quotes around a name that only the type checker imports.
 ``inspect.signature`` and ``__annotations__`` raise ``NameError`` for it; these functions do not.
 """
 
 import inspect
-import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Callable
 from typing import Any
 
-if sys.version_info >= (3, 14):
-    from annotationlib import Format, get_annotations
 
-    def signature(function: Callable[..., Any], follow_wrapped: bool = True) -> inspect.Signature:
-        """Return what ``inspect.signature`` does; an unknown name is a ``ForwardRef``."""
-        return inspect.signature(
-            function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
-        )
+def signature(function: Callable[..., Any], follow_wrapped: bool = True) -> inspect.Signature:
+    """Return what ``inspect.signature`` does; an unknown name is a ``ForwardRef``."""
+    return inspect.signature(
+        function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+    )
 
-    def annotations(function: Callable[..., Any]) -> dict[str, Any]:
-        """Return the annotations of a function; an unknown name is a ``ForwardRef``."""
-        return get_annotations(function, format=Format.FORWARDREF)
 
-else:
-
-    def signature(function: Callable[..., Any], follow_wrapped: bool = True) -> inspect.Signature:
-        """Return what ``inspect.signature`` does."""
-        return inspect.signature(function, follow_wrapped=follow_wrapped)
-
-    def annotations(function: Callable[..., Any]) -> dict[str, Any]:
-        """Return the annotations of a function."""
-        return function.__annotations__
+def annotations(function: Callable[..., Any]) -> dict[str, Any]:
+    """Return the annotations of a function; an unknown name is a ``ForwardRef``."""
+    return get_annotations(function, format=Format.FORWARDREF)

@@ -3,7 +3,6 @@
 import asyncio
 import concurrent.futures
 import contextvars
-import gc
 import sys
 import threading
 import weakref
@@ -161,7 +160,7 @@ def _close(code: SyncCode) -> None:
     code.closed = True
     try:
         _switch(code, code.throw)
-    except (greenlet.error, ValueError):
+    except greenlet.error, ValueError:
         pass  # the garbage collector runs on another thread; greenlet ends the code on its own
 
 
@@ -526,9 +525,7 @@ def work_on_loop(loop: asyncio.AbstractEventLoop) -> Iterator[tuple[Work, contex
     scheduled = list(getattr(loop, "_scheduled", ()))  # uvloop does not show its timers
     timers = [one for one in scheduled if not one.cancelled()]
     for work in (*asyncio.all_tasks(loop), *timers):
-        for part in gc.get_referents(work):  # Python 3.11 lacks ``get_context``
-            if type(part) is contextvars.Context:
-                yield work, part
+        yield work, work.get_context()
 
 
 def creator_in(context: contextvars.Context) -> TaskProcess | None:

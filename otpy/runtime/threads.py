@@ -14,7 +14,6 @@ from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
 from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._ending.phases import LingeringWork
 from otpy.runtime._wakeups import LOCKS_SPIN, WakeupLock, finish_wakeup, wakes_after_unlocking
-from otpy.runtime._watch.thread_states import own_thread_state
 from otpy.runtime.framework import JOINED, closing, on_thread
 from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
@@ -374,7 +373,6 @@ class ThreadProcess(Parking):
         "on_loop",
         "os_process",
         "thread",
-        "thread_state",
         "undo",
     )
     kind = "thread"
@@ -388,8 +386,6 @@ class ThreadProcess(Parking):
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None
         self.is_dispensable = False  # True if the work will be retried, so a stop need not wait
-        # The address of CPython's state for the thread: see ``_watch/thread_states.py``.
-        self.thread_state: int | None = None
         self.os_process: OsProcess | None = None
         self.on_loop: asyncio.AbstractEventLoop | None = None  # ran when the thread became this
         self.errands = ()
@@ -464,8 +460,8 @@ class ThreadProcess(Parking):
         error = None  # its traceback refers to this frame, and so to everything the process had
         THREAD.proc = None
         if self.node.has_elections:
-            # Drop the context's reference to this process, because from Python 3.14 on the
-            # ``Thread`` object keeps the context alive.
+            # Drop the context's reference to this process, because the ``Thread`` object keeps the
+            # context alive.
             ORIGIN.set(None)
         self.end(reason)
         self.forget_body()
@@ -528,7 +524,6 @@ class ThreadActor(pykka.ThreadingActor):
         proc.thread = threading.current_thread()
         # The thread asks for itself, because asking for a thread that ends may crash the program.
         proc.cpu_clock = own_cpu_clock()
-        proc.thread_state = own_thread_state()
         proc.run()
         self.proc = None  # the cycle would keep the thread's stack until a garbage collection
         if "actor_stopped" in vars(self):

@@ -59,8 +59,7 @@ class NumberedTask(asyncio.Task[T]):
 
     def __init__(self, number: int, coro: CoroutineLike[T], **options: Any) -> None:
         self.number = number  # first, because asyncio puts a new task into a set
-        given: Any = coro  # Python 3.11 takes a generator, too
-        super().__init__(given, **options)
+        super().__init__(coro, **options)
         self._log_destroy_pending = False  # a simulation may end with pending tasks
 
     def __hash__(self) -> int:
@@ -218,7 +217,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
                 del self._turns[turn.owner]
 
     @contextmanager
-    def _running(self) -> Generator[None, None, None]:
+    def _running(self) -> Generator[None]:
         outer, node, hooks = running_loop(), THREAD.node, sys.get_asyncgen_hooks()
         guard = keep(self._guard)
         THREAD.proc, THREAD.node = None, self.node

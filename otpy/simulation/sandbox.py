@@ -93,7 +93,7 @@ class Sandbox:
             raise error
 
     @contextmanager
-    def up(self) -> Generator[None, None, None]:
+    def up(self) -> Generator[None]:
         """Install the replacements while the block runs; blocks may be nested."""
         if not self.blocks:
             self._raise()

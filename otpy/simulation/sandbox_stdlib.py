@@ -3,7 +3,6 @@
 On a thread that runs no simulation, each replacement behaves as the original.
 """
 
-import _thread
 import datetime
 import os
 import queue
@@ -17,7 +16,7 @@ from typing import Any
 
 from otpy._system import clocks, dates
 from otpy.runtime.waiting import sleep_until
-from otpy.simulation.sandbox import Sandbox, here, refuse
+from otpy.simulation.sandbox import Sandbox, here
 from otpy.simulation.sandbox_threads import (
     SimulatedLock,
     SimulatedRLock,
@@ -225,26 +224,11 @@ def _simple_queue() -> Callable[[], Any]:
     return _instead(real, simulated)
 
 
-def _no_thread(_: Sandbox, *__: Any, **___: Any) -> None:
-    refuse("an OS thread")
-
-
-def _threads() -> Iterator[Replacement]:
-    """Yield refusals to start a thread, which has no audit event before Python 3.12."""
-    owners: tuple[Any, ...] = (threading, _thread)
-    for owner in owners:
-        for name in ("start_new_thread", "_start_new_thread", "_start_joinable_thread"):
-            real: Any = getattr(owner, name, None)
-            if real is not None:
-                yield owner, name, _instead(real, _no_thread)
-
-
 REPLACED: list[Replacement] = [
     *_clocks(),
     *_randomness(),
     *_dates(),
     *_locks(),
-    *_threads(),
     *threads(),
 ]
 

@@ -37,7 +37,6 @@ _PASSWORD = rf"(?:{_ANYWHERE}[\w-]{{0,40}}+|passwd|passphrase|pwd)"
 _SECRET = rf"(?:{_PASSWORD}|token|cookie|(?:api|access)[_-]?key|authorization)"
 _NAMED = rf"""{_ANYWHERE}(?:[^'"\n]{{0,40}}+['"]: |[\w-]{{0,40}}+=)"""
 _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server|netloc)"
-# No group has a possessive quantifier, because Python before 3.11.5 matches those wrongly.
 _QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*)(?P=quote)"""
 _KEY = r"""(?:['"]?[\w-]++(?:['"]: ?|=)|b?['"][\w\[\]./ -]{1,80}+['"]: ?)"""
 _LITERAL = rf"""(?<![\w'"\\-])(?P<name>{_KEY})?(?P<bytes>b?){_QUOTED}"""

@@ -124,7 +124,7 @@ class RequestClient:
         frame, ended = None, False
         try:
             frame = self.channel.receive(timeout)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             ended = True
         finally:
             with self._changed:

@@ -89,7 +89,7 @@ class CaseProcess(Parking, TaskProcess):
         (TaskProcess if sync_code() is not None else Parking).park(self, mode, deadline, seen)
 
     @contextlib.contextmanager
-    def as_task(self) -> Generator[None, None, None]:
+    def as_task(self) -> Generator[None]:
         """Make the running asyncio task this process while the block runs."""
         before = (self.task, self.loop)
         self.task, self.loop = asyncio.current_task(), asyncio.get_running_loop()
@@ -133,9 +133,9 @@ def _coroutine(fn: Callable[..., Coroutine[Any, Any, Any]]) -> Any:
     return run
 
 
-def _generator(fn: Callable[..., AsyncGenerator[Any, None]]) -> Any:
+def _generator(fn: Callable[..., AsyncGenerator[Any]]) -> Any:
     @wraps(fn)
-    async def run(*args: Any, **kwargs: Any) -> AsyncGenerator[Any, None]:
+    async def run(*args: Any, **kwargs: Any) -> AsyncGenerator[Any]:
         # Setup and teardown may run in different tasks.
         made = fn(*args, **kwargs)
         while True:
@@ -198,7 +198,7 @@ class Case:
         THREAD.proc = self.test
 
     @contextmanager
-    def _as_runner(self) -> Generator[None, None, None]:
+    def _as_runner(self) -> Generator[None]:
         """Run the block as another process, so that what it starts outlives the test's process."""
         before, THREAD.proc = THREAD.proc, self._runner
         try:

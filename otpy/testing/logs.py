@@ -58,7 +58,7 @@ class Reports(logging.Handler):
 
 
 @contextmanager
-def listening(name: str, handler: logging.Handler, level: int) -> Generator[None, None, None]:
+def listening(name: str, handler: logging.Handler, level: int) -> Generator[None]:
     """Attach a handler to a logger while the block runs, and let it receive ``level`` and above."""
     logger = logging.getLogger(name)
     before = logger.level
@@ -96,7 +96,7 @@ class Log(logging.Handler):
 
 
 @contextmanager
-def capture_log(level: int = logging.DEBUG, logger: str = "") -> Generator[Log, None, None]:
+def capture_log(level: int = logging.DEBUG, logger: str = "") -> Generator[Log]:
     """Collect what every process and thread logs during a block, like ExUnit's ``capture_log``.
 
     ::

@@ -58,7 +58,7 @@ def record(kind: str, key: object = None, /, **details: Any) -> None:
 
 
 @contextmanager
-def recording(kind: str, key: object = None, /, **details: Any) -> Generator[None, None, None]:
+def recording(kind: str, key: object = None, /, **details: Any) -> Generator[None]:
     """Record the beginning and the end of a block, as one piece of work. See ``record``.
 
     A drill can then count work that raised or was killed, and work that overlapped.

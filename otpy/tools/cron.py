@@ -144,7 +144,7 @@ def _is_ledger(target: str) -> bool:
 
 
 @contextmanager
-def _opened(options: CronOptions, node: str | None) -> Generator[Requests, None, None]:
+def _opened(options: CronOptions, node: str | None) -> Generator[Requests]:
     """Yield the requests to the ledger of a ``Cron``, which may not exist yet."""
     entries = read_entries(options)
     database = ledger_of(options, entries.all)
@@ -171,7 +171,7 @@ def _opened(options: CronOptions, node: str | None) -> Generator[Requests, None,
 
 
 @contextmanager
-def _through_nodes(name: str, node: str | None) -> Generator[RaftDatabase, None, None]:
+def _through_nodes(name: str, node: str | None) -> Generator[RaftDatabase]:
     """Yield the ledger in a Raft cluster, for use on a hidden node. Raises ``CommandError``."""
     from otpy.inspection.cluster import ANSWER_TIMEOUT  # other ledgers do not need the mesh
     from otpy.tools.look.connecting import connected, members
@@ -189,7 +189,7 @@ def _through_nodes(name: str, node: str | None) -> Generator[RaftDatabase, None,
 
 
 @contextmanager
-def _ledger_with(target: str, name: str, node: str | None) -> Generator[Requests, None, None]:
+def _ledger_with(target: str, name: str, node: str | None) -> Generator[Requests]:
     """Yield the requests to the first ledger that has an entry. Raises ``NoTarget``."""
     for options in crontabs(target):
         with _opened(options, node) as requests:

@@ -275,7 +275,7 @@ class Demo:
 
 
 @contextmanager
-def _ended_by_signals() -> Generator[None, None, None]:
+def _ended_by_signals() -> Generator[None]:
     """Let SIGTERM and SIGHUP raise ``Ended`` in this block, so that the nodes are ended too."""
     if threading.current_thread() is not threading.main_thread():
         yield

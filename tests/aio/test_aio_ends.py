@@ -293,7 +293,6 @@ def test_a_closed_loop_harms_neither_timers_nor_the_stop_of_the_node() -> None:
     assert not node.kernel.thread.is_alive()
 
 
-@pytest.mark.skipif(not hasattr(asyncio, "eager_task_factory"), reason="Python 3.12")
 def test_an_async_process_receives_on_a_loop_whose_tasks_are_eager(node: Node) -> None:
     async def main() -> None:
         node.loop.set_task_factory(asyncio.eager_task_factory)  # type: ignore[attr-defined]

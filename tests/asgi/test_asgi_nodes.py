@@ -158,13 +158,13 @@ def other() -> Iterator[Node]:
 
 
 @pytest_asyncio.fixture
-async def in_a_fixture(node: Node) -> AsyncGenerator[Node, None]:
+async def in_a_fixture(node: Node) -> AsyncGenerator[Node]:
     async with asgi.running([(Part, None)], strategy="one_for_one") as home:
         yield home
 
 
 @pytest_asyncio.fixture
-async def elsewhere(node: Node, other: Node) -> AsyncGenerator[list[Any], None]:
+async def elsewhere(node: Node, other: Node) -> AsyncGenerator[list[Any]]:
     stopped: list[Any] = []
     async with asgi.running([(Part, stopped.append)], strategy="one_for_one", node=other):
         yield stopped

@@ -96,7 +96,7 @@ def test_nothing_stays_open_when_a_step_fails(step, tmp_path, monkeypatch):
             patch.setattr(where, name, failing)
             try:
                 node = start_node(A, **options)
-            except (RuntimeError, NodeError):
+            except RuntimeError, NodeError:
                 node = None
             else:
                 patch.undo()

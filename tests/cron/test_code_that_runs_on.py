@@ -184,7 +184,7 @@ def test_a_new_slot_waits_for_the_code_that_a_killed_cron_has_left(
 def test_a_job_that_computes_past_its_timeout_is_interrupted(options):
     def spin():
         while True:
-            pass  # before Python 3.13, a loop that is mostly inside calls of C is caught by chance
+            pass
 
     with Node("brief@127.0.0.1", orphan_grace=0.1) as brief, brief.attached():
         given = options(RARELY, spin, {"timeout": 0.1})

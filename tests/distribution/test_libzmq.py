@@ -9,9 +9,7 @@ import zmq
 from otpy import erpc, node, start_node
 from otpy.distribution import libzmq, zeromq
 
-needs_library = pytest.mark.skipif(
-    not getattr(sys, "_is_gil_enabled", lambda: True)(), reason="the interpreter has no lock"
-)
+needs_library = pytest.mark.skipif(not sys._is_gil_enabled(), reason="the interpreter has no lock")
 
 
 @pytest.fixture

@@ -87,7 +87,7 @@ def test_a_value_arrives_as_it_was_or_is_refused_and_the_others_arrive(
                 dest = At(text(random) or "x", b.name)
             a.router.stream(a.pid(1), dest, False, body)
             sent.append(body)
-        except (NotSendable, NotAName):
+        except NotSendable, NotAName:
             refused += 1
         a.send(b.pid(2), ("neighbour", turn))
         sent.append(("neighbour", turn))

@@ -2,7 +2,6 @@
 
 import contextvars
 import logging
-import sys
 import threading
 from functools import partial
 
@@ -51,8 +50,6 @@ class Threads:
             thread._context = contextvars.Context()
         elif not THREADS_INHERIT:  # do what a free-threaded build does
             thread._context = contextvars.copy_context()
-            if sys.version_info < (3, 14):
-                thread.run = partial(thread._context.run, run)
         thread.start()
         self.started.append(thread)
 

@@ -151,8 +151,7 @@ def test_more_orphans_than_there_are_tool_ids_are_interrupted_and_the_id_is_give
     check_goes_on(bystander)
     bystander.end()
     check_interrupted(node, *jobs)
-    if sys.version_info >= (3, 12):
-        eventually(lambda: sys.monitoring.get_tool(4) is None)
+    eventually(lambda: sys.monitoring.get_tool(4) is None)
 
 
 class Starter(GenServer):

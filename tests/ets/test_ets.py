@@ -959,7 +959,7 @@ def interrupted_at(nth, work):
     sys.settrace(trace)
     try:
         work()
-    except (Interrupted, RuntimeError):  # RuntimeError: the lock was to be released too early
+    except Interrupted, RuntimeError:  # RuntimeError: the lock was to be released too early
         return True
     finally:
         sys.settrace(None)

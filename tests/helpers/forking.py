@@ -111,7 +111,7 @@ class Forked:
         self._status.settimeout(timeout)
         try:
             data = self._status.recv(4)
-        except (TimeoutError, BlockingIOError):
+        except TimeoutError, BlockingIOError:
             raise subprocess.TimeoutExpired(self.args, timeout) from None
         assert len(data) == 4, "the forking server has ended; see stderr"
         return int.from_bytes(data, signed=True)

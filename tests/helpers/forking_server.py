@@ -51,12 +51,9 @@ def serve(control):
 
 
 def enter_namespaces(pid):
-    import ctypes  # Python 3.11 has no os.setns
-
     for kind in ("net", "pid", "ipc", "mnt"):  # the last one replaces /proc
         with open(f"/proc/{pid}/ns/{kind}") as namespace:
-            if ctypes.CDLL(None).setns(namespace.fileno(), 0):
-                raise OSError(f"cannot enter {namespace.name}")
+            os.setns(namespace)
 
 
 def reap():

@@ -45,7 +45,7 @@ def states_of(pid):
         return {one.state for one in from_ps("-p", str(pid))}
     try:
         threads = list(Path(f"/proc/{pid}/task").iterdir())
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return set()
     return {one.state for one in from_proc(thread / "stat" for thread in threads)}
 

@@ -50,12 +50,10 @@ class HasTwo(Reported, Order):
     ("base", "words"), [(Order, "keep one of them"), (Store, "remove load_state and save_state")]
 )
 def test_a_second_row_or_save_state_fails_the_definition_of_the_class(base, words):
-    with pytest.raises((BadArgument, RuntimeError)) as caught:  # Python 3.11 wraps the error
+    with pytest.raises(BadArgument, match=words):
 
         class Wrong(base):
             report = horde.Row("reports", dict)
-
-    assert words in str(caught.value.__cause__ or caught.value)
 
 
 @pytest.mark.parametrize(

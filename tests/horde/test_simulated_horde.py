@@ -45,7 +45,7 @@ def work(known, draw, name, numbers):
             number = next(numbers)
             try:
                 pid = dynamic_supervisor.start_child("jobs", (Worker, number), timeout=5.0)
-            except (CallTimeout, CallExit, StartError, ChildError):
+            except CallTimeout, CallExit, StartError, ChildError:
                 known.perhaps.add(number)
             else:
                 known.started[number] = pid
@@ -59,7 +59,7 @@ def work(known, draw, name, numbers):
             known.perhaps.add(number)
             try:
                 dynamic_supervisor.terminate_child("jobs", pid, timeout=5.0)
-            except (CallTimeout, CallExit, ChildError):
+            except CallTimeout, CallExit, ChildError:
                 continue
             if len(dynamic_supervisor.members("jobs")) > 1:  # else the end may be forgotten
                 known.ended.add(number)

@@ -32,7 +32,7 @@ class Failing(Clients):
             with suppress(ra.MaybeDone):
                 try:
                     self.answered[number] = ra.process_command("ledger", number).reply
-                except (ra.NotDone, ra.CommandFailed):
+                except ra.NotDone, ra.CommandFailed:
                     self.refused.append(number)
             process.sleep(PAUSE)
 

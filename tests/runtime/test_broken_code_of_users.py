@@ -228,13 +228,13 @@ class Handler(logging.Handler):
 
 
 @contextmanager
-def handler(fault: Callable[[], Any]) -> Generator[None, None, None]:
+def handler(fault: Callable[[], Any]) -> Generator[None]:
     """A handler at the root."""
     yield from _at_the_root(Handler(fault))
 
 
 @contextmanager
-def log_filter(fault: Callable[[], Any]) -> Generator[None, None, None]:
+def log_filter(fault: Callable[[], Any]) -> Generator[None]:
     """A filter of a handler."""
     one = Handler(str)
     one.addFilter(lambda _: bool(fault()))
@@ -242,7 +242,7 @@ def log_filter(fault: Callable[[], Any]) -> Generator[None, None, None]:
 
 
 @contextmanager
-def factory(fault: Callable[[], Any]) -> Generator[None, None, None]:
+def factory(fault: Callable[[], Any]) -> Generator[None]:
     """The factory of records."""
     before = logging.getLogRecordFactory()
 
@@ -257,7 +257,7 @@ def factory(fault: Callable[[], Any]) -> Generator[None, None, None]:
         logging.setLogRecordFactory(before)
 
 
-def _at_the_root(one: logging.Handler) -> Generator[None, None, None]:
+def _at_the_root(one: logging.Handler) -> Generator[None]:
     root = logging.getLogger()
     root.addHandler(one)
     try:

@@ -89,7 +89,7 @@ def test_the_state_of_a_server_is_freed_with_its_end(node, kind, end):
 
 
 def test_the_thread_of_an_ended_process_is_freed_without_a_garbage_collection(node):
-    """From Python 3.13 on, the system keeps a thread's stack until its ``Thread`` is freed."""
+    """The system keeps a thread's stack until its ``Thread`` is freed."""
     threads = weakref.WeakSet()
     gc.disable()
     try:

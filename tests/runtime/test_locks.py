@@ -1,6 +1,6 @@
 """No comprehension stands in a block that holds a lock.
 
-From Python 3.12 on, a comprehension has no frame of its own. If Ctrl-C or the end of a process
+A comprehension has no frame of its own. If Ctrl-C or the end of a process
 interrupts it, the lock of the block around it can stay held for ever. A generator in a call, such
 as ``list(x for x in y)``, and a function of its own are safe.
 """

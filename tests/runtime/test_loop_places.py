@@ -41,7 +41,7 @@ def test_a_pending_exit_ends_the_loop_and_leaves_no_lock_held(node, head, body):
         wakeups.put(None)
         eventually(wakeups.empty)
         exits, pending = PendingExits(), PendingExit(proc, 0, "", "shutdown")
-        assert exits.watch_thread(pending, proc)
+        assert exits.watch_thread(pending)
         try:
             wakeups.put(None)
             assert process.receive(timeout=10).reason == "shutdown"
@@ -101,7 +101,7 @@ def test_random_loops_leave_no_lock_held(node):
             exits, pending = PendingExits(), PendingExit(me, 0, "", "shutdown")
             names = {"calls": 0, "armed_at": rng.randint(1, 3), "rng": rng, "held": []}
             exec(library, names)
-            names |= {"goes_on": names["f"], "arm": partial(exits.watch_thread, pending, me)}
+            names |= {"goes_on": names["f"], "arm": partial(exits.watch_thread, pending)}
             loop = f"while goes_on() + 1:\n{block(rng, 3)}"
             exec(f"def work(x):\n    with Lock():\n{indent(loop, ' ' * 8)}", names)
             with suppress(ProcessExit, KeyError, SystemExit):

@@ -45,8 +45,7 @@ def refuse(*_, **__):
 
 def no_threads(patched):
     """Let the system give no more threads."""
-    name = "_start_joinable_thread" if hasattr(threading, "_start_joinable_thread") else None
-    patched.setattr(threading, name or "_start_new_thread", refuse)
+    patched.setattr(threading, "_start_joinable_thread", refuse)
 
 
 @pytest.fixture
@@ -116,9 +115,7 @@ def test_a_supervisor_goes_on_without_the_child(node, scarce):
     boss = supervisor.start_link([], strategy="one_for_one")
     assert supervisor.which_children(boss) == []
     with pytest.MonkeyPatch.context() as again:
-        name = "_start_joinable_thread"
-        name = name if hasattr(threading, name) else "_start_new_thread"
-        again.setattr(threading, name, refuse)
+        no_threads(again)
         with pytest.raises(StartError) as failed:
             supervisor.start_child(boss, Worker)
     assert failed.value.reason == "system_limit"
@@ -128,7 +125,6 @@ def test_a_supervisor_goes_on_without_the_child(node, scarce):
 @pytest.mark.parametrize("given", range(3))
 def test_a_node_without_its_threads_does_not_start(monkeypatch, given):
     name = "_start_joinable_thread"
-    name = name if hasattr(threading, name) else "_start_new_thread"
     start, left = getattr(threading, name), iter(range(given))
 
     def some(*args, **more):

@@ -29,7 +29,7 @@ GRACE = 0.05
 
 
 @contextmanager
-def impatient() -> Generator[tuple[Node, list[Pid]], None, None]:
+def impatient() -> Generator[tuple[Node, list[Pid]]]:
     """A node that soon looks at its orphans, and those that it has interrupted."""
     hit: list[Pid] = []
     with Node("orphans@127.0.0.1", orphan_grace=GRACE) as node, node.attached():

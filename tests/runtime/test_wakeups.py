@@ -26,8 +26,6 @@ def lock(request):
     """A lock that is held, of each kind that free-threaded Python may use."""
     if request.param == "semaphore" and not semaphores.HAS_SEMAPHORES:
         pytest.skip("needs the semaphores of glibc")
-    if request.param == "queue" and sys.version_info < (3, 13):
-        pytest.skip("a queue can miss its timeout before Python 3.13")
     made = semaphores.Semaphore() if request.param == "semaphore" else _wakeups.QueueLock()
     assert made.acquire(False)
     return made

@@ -1,18 +1,16 @@
 """The watchdog: who holds a scheduler is named, and ended if it is Python code."""
 
 import logging
-import sys
 import threading
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from otpy import Down, Node, Pid, Ref, gen_server, process, self_pid, supervisor
-from otpy.runtime._watch.interrupt import frames_of, interrupter, may_end
+from otpy.runtime._watch.interrupt import Interrupter, frames_of, may_end
 from otpy.runtime.scheduler import GreenProcess
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.testing import eventually
@@ -301,7 +299,6 @@ def test_a_call_of_c_code_is_reported_and_not_ended(node: Node, capture_reports:
     assert len(labelled(capture_reports, "scheduler_held_unendable")) == 1
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="needs sys.monitoring")
 def test_a_loop_of_calls_of_c_code_is_ended(node: Node) -> None:
     def poll() -> None:
         while True:
@@ -343,7 +340,6 @@ class Striker:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.aimed: set[Pid] = set()
-        self.hits = 0
         self.spared: set[Pid] = set()
         self._stop = False
         self._thread = threading.Thread(target=self._main)
@@ -358,7 +354,7 @@ class Striker:
 
     def _main(self) -> None:
         sched = self.node.user
-        way = interrupter(sched)
+        way = Interrupter(sched)
         while not self._stop:
             turn = sched.turn
             # Until the dispatch of a turn begins, ``running`` is the process of the turn before.
@@ -367,11 +363,8 @@ class Striker:
                 time.sleep(0)
                 continue
             self.aimed.add(proc.pid)
-            hit = False
             while sched.turn == turn and not self._stop:
-                if not hit and way.interrupt(turn, "tests", ENDED):
-                    hit = True
-                    self.hits += 1
+                way.interrupt(turn, "tests", ENDED)
                 time.sleep(0)
             way.cancel()
 
@@ -405,39 +398,6 @@ def test_an_interruption_that_comes_late_hits_nobody_else() -> None:
         assert process.alive(bystander)
     assert reasons[ENDED] >= 100
     assert reasons["normal"] == number - reasons[ENDED] >= 100
-    if sys.version_info < (3, 12):  # what has been set there has come up, and nowhere else
-        assert reasons[ENDED] == striker.hits
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 12), reason="the thread itself raises the exception")
-def test_a_thread_that_has_left_its_safe_place_is_not_interrupted(monkeypatch) -> None:
-    is_spinning = True
-    has_left = threading.Lock()
-    gate = threading.Lock()
-    has_left.acquire()
-    gate.acquire()
-
-    def work() -> None:
-        while is_spinning:
-            pass
-        has_left.release()
-        gate.acquire()
-
-    def move_on(frames: Any) -> bool:
-        nonlocal is_spinning
-        is_spinning = False
-        return has_left.acquire()
-
-    thread = threading.Thread(target=work)
-    way = interrupter(SimpleNamespace(thread=thread, turn=0))
-    monkeypatch.setattr("otpy.runtime._watch.interrupt.may_end", move_on)
-    thread.start()
-    try:
-        while is_spinning:
-            assert not way.interrupt(0, "tests", ENDED)
-    finally:
-        gate.release()
-        thread.join()
 
 
 class SlowHandler(logging.Handler):

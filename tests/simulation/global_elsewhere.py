@@ -46,7 +46,7 @@ def meddle() -> None:
             pid = erpc.call(random.choice(NAMES), one_of, random.randrange(POOL), timeout=2.0)
             if pid is not None:
                 _do_something(pid)
-        except (OtpyError, ProcessExit):
+        except OtpyError, ProcessExit:
             pass  # the other node has gone meanwhile
 
 

@@ -31,7 +31,7 @@ def changes() -> None:
         change = random.choice((global_.add_member, global_.remove_member))
         try:
             change(KEY, node := random.choice(NODES))
-        except (BadArgument, CallTimeout, NotRegistered, QuorumError):
+        except BadArgument, CallTimeout, NotRegistered, QuorumError:
             continue  # not now
         done.append(node)
 

@@ -62,7 +62,7 @@ def breaks_within(seeds: int, search: Search, first: int = 0) -> bool:
         sim.schedule(search.schedule(seed))
         try:
             search.test(sim)
-        except (AssertionError, TimeoutError):
+        except AssertionError, TimeoutError:
             return True
         finally:
             sim.close()

@@ -388,7 +388,7 @@ def test_an_asynchronous_generator_that_is_dropped_is_finished() -> None:
     async def main() -> list[str]:
         told: list[str] = []
 
-        async def numbers() -> AsyncGenerator[int, None]:
+        async def numbers() -> AsyncGenerator[int]:
             try:
                 yield 1
             finally:

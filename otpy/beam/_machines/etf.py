@@ -203,7 +203,7 @@ class Codec:
         """Return the same as ``decode_at``, for a term without its version byte."""
         try:
             value, end = self._term(data, start, 0)
-        except (IndexError, StructError):
+        except IndexError, StructError:
             raise BadTerm("the term is cut short") from None
         except UnicodeDecodeError:
             raise BadTerm("an atom that is not valid UTF-8") from None

@@ -150,6 +150,6 @@ def _line(frame: Any) -> str:
                 return f"{before}{str(module).removeprefix('Elixir.')}.{function}/{count}"
             case _:
                 pass
-    except (TypeError, ValueError, OverflowError):  # a process may exit with any term as a frame
+    except TypeError, ValueError, OverflowError:  # a process may exit with any term as a frame
         pass
     return shown(frame, 200)

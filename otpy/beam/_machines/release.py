@@ -62,5 +62,5 @@ def _number(value: Any) -> int:
     """Return the release from a list of characters such as ``'28'``."""
     try:
         return int(bytes(value))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return NEWEST_RELEASE

@@ -66,7 +66,7 @@ def _after_main_thread() -> None:
     multiprocessing = sys.modules.get("multiprocessing")
     if multiprocessing is not None and multiprocessing.parent_process() is not None:
         if _other_threads() and running_nodes():
-            with suppress(RuntimeError):  # some releases of Python 3.12 start no thread now
+            with suppress(RuntimeError):  # the system has no more threads
                 threading.Thread(target=_after_other_threads, name="otpy-exit").start()
                 return
         _after_exit_functions()

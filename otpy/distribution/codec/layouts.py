@@ -31,10 +31,6 @@ from otpy.terms.errors import OtpyError, ProcessExit
 # it loses nothing, and a key with an added field is encoded as different bytes. Check with
 # tests/distribution/test_changed_classes.py.
 #
-# Relies on internals of CPython: the private module that holds pathlib's classes in Python 3.13. If
-# those classes move again, nodes on two Pythons name the class of a path differently. The stored
-# sample tests/formats/otpy-values-2-attributes contains a path.
-#
 # Relies on internals of pydantic and attrs: the attributes that hold a pydantic model's state, its
 # core schema, and attrs' ``_frozen_setattrs`` and ``_attrs_cached_hash``. If these change, values
 # are refused or arrive incomplete. Check with tests/distribution/test_kinds_of_values.py and
@@ -157,8 +153,8 @@ class Layout:
     @cached_property
     def text(self) -> str:
         """The name of the class, with its former names. Raises ``Unfit``."""
-        names = names_of(self.kind)  # only Python 3.13 has paths in a private module
-        return NEWER + names.replace("pathlib._local:", "pathlib:") if self.newer else names
+        names = names_of(self.kind)
+        return NEWER + names if self.newer else names
 
     def hashed(self) -> Literal["fields", "identity", "never"]:
         """Return what the hash of an instance depends on."""
@@ -171,7 +167,7 @@ class Layout:
         """Do as ``values``, but raise ``Unfit`` for a missing field."""
         try:
             return self.values(value)
-        except (AttributeError, KeyError):
+        except AttributeError, KeyError:
             for name in self.names:
                 if name.isidentifier() and not hasattr(value, name):
                     raise Unfit("the field has no value", f".{name}") from None

@@ -73,7 +73,7 @@ def _fields(layout: Layout, attributes: bool) -> Callable[[list[Any]], Iterable[
             rows = chain(rows, (layout.attributes.of(one).values() for one in instances))
         try:
             return [*chain.from_iterable(rows)]
-        except (AttributeError, KeyError, Unfit):
+        except AttributeError, KeyError, Unfit:
             return ()  # packing names the field that has no value
 
     return children

@@ -118,7 +118,7 @@ class Unpacking:
                 self.postponed.append((plan, blank, fields))
                 return blank
             return _completed(plan, None, fields)
-        except (RunsCode, MemoryError):
+        except RunsCode, MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 - the code of the class may raise anything
             failure = self.miss(DecodeError(tags.why_unreadable(error)))

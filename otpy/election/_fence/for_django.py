@@ -62,7 +62,7 @@ class DjangoGuard(Guard):
         self.database.rollback()  # this also discards the ``on_commit`` callbacks
 
     @contextmanager
-    def explaining_errors(self) -> Generator[None, None, None]:
+    def explaining_errors(self) -> Generator[None]:
         """Turn a lost connection into ``LeaseLost`` if the term is over."""
         try:
             yield
@@ -101,7 +101,7 @@ def execute(method: Method, cursor: Any, *args: Any, **named: Any) -> Any:
 
 
 @contextmanager
-def _copying(database: Any) -> Generator[None, None, None]:
+def _copying(database: Any) -> Generator[None]:
     if (guard := _guard(database)) is None:
         yield
         return
@@ -110,9 +110,7 @@ def _copying(database: Any) -> Generator[None, None, None]:
 
 
 @contextmanager
-def _copy_rows(
-    database: Any, copy: Method, /, *args: Any, **named: Any
-) -> Generator[Any, None, None]:
+def _copy_rows(database: Any, copy: Method, /, *args: Any, **named: Any) -> Generator[Any]:
     with _copying(database), copy(*args, **named) as rows:
         yield rows
 

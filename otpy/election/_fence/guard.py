@@ -174,7 +174,7 @@ class Guard(ABC):
         return self._in_own_transaction(marks, text, run) if self.is_idle() else run()
 
     @contextmanager
-    def copying(self) -> Generator[None, None, None]:
+    def copying(self) -> Generator[None]:
         """Fence a block in which the driver sends COPY."""
         marks = self.needed_marks()
         try:
@@ -214,7 +214,7 @@ class Guard(ABC):
         """Raise ``BadArgument`` if fenced code must not send a statement on this connection."""
 
     @contextmanager
-    def _own_transaction(self, marks: Marks, text: str) -> Generator[None, None, None]:
+    def _own_transaction(self, marks: Marks, text: str) -> Generator[None]:
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
         self.transaction.begin()
         try:

@@ -203,7 +203,7 @@ def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
             check_depth(horde, "name")
             check_depth(child[1])
         return me.node.own(Targets).known.get((horde, child))
-    except (TypeError, LookupError):  # this is no key; ``find_and_call`` raises a clearer error
+    except TypeError, LookupError:  # this is no key; ``find_and_call`` raises a clearer error
         return None
 
 

@@ -346,12 +346,12 @@ class Runner(InternalServer[Running]):
         try:
             sys.suspend(pid, ANSWER_TIMEOUT)
             answer = _within(ANSWER_TIMEOUT, function, sys.get_state(pid, ANSWER_TIMEOUT))
-        except (CallExit, CallTimeout):
+        except CallExit, CallTimeout:
             return False  # the child has ended or hangs
         finally:
             try:
                 sys.resume(pid, ANSWER_TIMEOUT)
-            except (CallExit, CallTimeout):
+            except CallExit, CallTimeout:
                 pass
         match answer:
             case (str("returned"), value):

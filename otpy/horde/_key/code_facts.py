@@ -18,8 +18,6 @@ from otpy.terms.values import type_of
 # import, and that return. If these change, a first state with a random value is not saved before
 # its first change. Check with tests/horde/test_fresh_states.py.
 
-ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
-
 
 class Reference(NamedTuple):
     """An object that code refers to, perhaps as the attribute ``name`` of ``owner``."""
@@ -103,7 +101,7 @@ def references(function: FunctionType, cls: type | None) -> Iterator[Reference]:
             elif one.opname == "IMPORT_NAME":
                 module = name
                 value = sys.modules.get(module)
-            elif one.opname in (*ATTRIBUTE_LOADS, "IMPORT_FROM"):
+            elif one.opname in ("LOAD_ATTR", "IMPORT_FROM"):
                 owner = sys.modules.get(module) if one.opname == "IMPORT_FROM" else value
                 value = _attribute(owner, name)
             elif one.opname != "EXTENDED_ARG":

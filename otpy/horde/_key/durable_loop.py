@@ -481,7 +481,7 @@ class DurableLoop(KeyLoop):
                 return False
             self.state = loaded.state
             digest = self._digest_of_row(loaded, loaded.state)
-        except (StoreError, Refused):
+        except StoreError, Refused:
             return False
         self.life.reloaded(loaded.alarm, loaded.books, digest)
         self._note_row()
@@ -514,7 +514,7 @@ class DurableLoop(KeyLoop):
         self.life.must_check_row = False
         try:
             is_outdated = self.store.is_outdated(rival_version)
-        except (StoreError, Refused):
+        except StoreError, Refused:
             self.arm(ROW_CHECK_PAUSE, check_again)
             return
         if is_outdated:

@@ -140,7 +140,7 @@ class Saving:
                 raise Refused(str(error)) from None
             life.failed()
             raise
-        except (Refused, Superseded):
+        except Refused, Superseded:
             raise
         except Exception:
             # A bug in a callback. Drop the changes, because the next process would fail on them

@@ -73,7 +73,7 @@ def _exposed(code: CodeType, name: str) -> Iterator[Value]:
         elif one.opname in ("STORE_ATTR", "DELETE_ATTR"):
             yield frozenset([Path("", (one.argval,))])
             yield _attribute_among(stack[-1:], name)
-        elif one.opname in ("LOAD_ATTR", "LOAD_METHOD") and one.argval in CHANGING_METHODS:
+        elif one.opname == "LOAD_ATTR" and one.argval in CHANGING_METHODS:
             yield _attribute_among(stack[-1:], name)
         elif one.opname == "BINARY_OP" and one.argrepr.endswith("="):
             yield stack[-2]

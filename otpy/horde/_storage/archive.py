@@ -198,7 +198,7 @@ def _delete_or_postpone(sql: Dialect, ids: list[str], now: str, database_now: st
 def _hold(data: bytes) -> Hold | None:
     try:
         return _HOLD.decode(data)
-    except (msgspec.DecodeError, UnicodeError, TypeError):
+    except msgspec.DecodeError, UnicodeError, TypeError:
         return None
 
 

@@ -37,7 +37,7 @@ def _spec_of(module: str) -> ModuleSpec | None:
                 folders = spec.submodule_search_locations
             spec = PathFinder.find_spec(part, list(folders or ()))
             name = f"{name}.{part}"
-    except (ImportError, ValueError, OSError):
+    except ImportError, ValueError, OSError:
         return None
     return spec
 
@@ -46,7 +46,7 @@ def _file_may_define(file: Path, qualname: str) -> bool:
     try:
         source = file.read_bytes()
         tree = ast.parse(source)
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return True
     return qualname in _defined_names(tree)
 

@@ -69,7 +69,7 @@ class Sqlite(SqliteFile, Dialect):
     @contextmanager
     def _transaction(
         self, only_reads: bool, has_rows: bool = False
-    ) -> Generator[sqlite3.Connection, None, None]:
+    ) -> Generator[sqlite3.Connection]:
         try:
             with self._connected() as connection:
                 connection.text_factory = partial(bytes.decode, errors="replace")

@@ -38,7 +38,7 @@ def need_of(task: Task) -> Need:
             function = decode_exact(bytes(_PARTS.decode(task.work)[1]))
         else:
             function = decode_exact(task.work)[0]
-    except (DecodeError, msgspec.DecodeError):  # the task's attempt will report the error
+    except DecodeError, msgspec.DecodeError:  # the task's attempt will report the error
         return Need(task.name, inf)
     options = options_of(function)
     return Need(class_name(function), options.concurrency or inf, options.shutdown)

@@ -18,7 +18,7 @@ def named_arguments(
     try:
         found = signature(function)
         found.bind(*args, **keywords)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     first = next(iter(found.parameters.values()), None)
     is_forwarding = first is not None and first.kind is first.VAR_POSITIONAL

@@ -168,7 +168,7 @@ class Telling:
         self.doubts += 1
         try:
             answer = repeating(call, TIMEOUT, nodes=0)
-        except (NotHandled, StartError, ChildError):
+        except NotHandled, StartError, ChildError:
             self.doubts -= 1
             raise
         return self._answered(answer)

@@ -189,7 +189,7 @@ class Watched:
         """Give the thread its exit; return whether that was possible."""
         self.name = self.name or described(self.proc).replace(".init)", ")")
         self.pending.loops = loops
-        is_armed = self.node.interruptions.exits.watch_thread(self.pending, self.proc)
+        is_armed = self.node.interruptions.exits.watch_thread(self.pending)
         self.armed_at = min(self.armed_at, self.node.clock.now()) if is_armed else inf
         return is_armed
 

@@ -26,8 +26,8 @@ from otpy._system.clocks import clock_seconds
 from otpy.runtime._ending.interruptions import forbids_interruption
 from otpy.runtime._watch.interrupt import (
     INTERRUPT_INTERVAL,
+    Interrupter,
     frames_of,
-    orphan_interrupter,
     package_of_process,
     shown_stack,
 )
@@ -188,7 +188,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
     def _interrupt(self, proc: "ThreadProcess", case: _Case) -> None:
         package = package_of_process(proc)
-        ended_by = orphan_interrupter(proc)
+        ended_by = Interrupter(proc)
         try:
             for _ in range(MAX_ATTEMPTS):
                 if ended_by.interrupt(proc.turn, package, proc.reason):

@@ -2,9 +2,9 @@
 
 The ``before_stop`` hooks run once, the latest first, while the processes still run. They run on a
 separate thread, for which no scheduler waits. Together they have the ``timeout`` of ``Node.stop``;
-then the node stops without waiting for them. If no thread can be started, as in ``atexit`` from
-Python 3.12 on, they run on the caller's thread. The first call of ``Node.stop`` stops the node, and
-other calls wait until it has stopped.
+then the node stops without waiting for them. If no thread can be started, as in ``atexit``, they
+run on the caller's thread. The first call of ``Node.stop`` stops the node, and other calls wait
+until it has stopped.
 """
 
 import threading
@@ -181,7 +181,7 @@ class Stopping:
                 wake()
 
     @contextmanager
-    def waking(self, wake: Callable[[], None]) -> Generator[None, None, None]:
+    def waking(self, wake: Callable[[], None]) -> Generator[None]:
         """Call ``wake()`` at least once if the node has stopped, or stops during the block."""
         self._wakers.append(wake)
         try:

@@ -1,45 +1,32 @@
 """Raising an exception in a process's own code, from another thread.
 
-``PyThreadState_SetAsyncExc`` alone is unsafe, because the thread raises the exception wherever it
-next checks for one. That may be between taking a lock and the ``try`` that releases it, or in
-otpy's own code if the process has just returned control. Both methods below raise only in a frame
-of the user's own code, only during the dispatch that is to be ended, and only where a loop starts
-another iteration or a function begins. Code of the standard library and of otpy is never
-interrupted, so it leaves no lock held. No call is interrupted either, so a lock that user code
-takes just before a ``try`` is released, too.
+``PyThreadState_SetAsyncExc`` is unsafe, because the thread raises the exception wherever it next
+checks for one. That may be between taking a lock and the ``try`` that releases it, or in otpy's own
+code if the process has just returned control.
 
-- Python 3.12 and later: ``sys.monitoring`` watches the user's functions that are on the stack. The
-  thread itself raises the exception when one of them starts another loop iteration or begins.
-- Python 3.11: ``PyThreadState_SetAsyncExc``, if the thread waits for the GIL at such a place. This
-  version of the interpreter then raises the exception at once. Checking and setting are one C call,
-  so the thread cannot move in between. A loop cannot be ended this way if at every check it is
-  asleep or waits for a lock or a socket. One that is mostly inside calls of C takes many attempts.
+So ``sys.monitoring`` watches the user's functions that are on the stack, and the thread raises the
+exception itself: only in a frame of the user's own code, only during the dispatch that is to be
+ended, and only where a loop starts another iteration or a function begins. Code of the standard
+library and of otpy is never interrupted, so it leaves no lock held. No call is interrupted either,
+so a lock that user code takes just before a ``try`` is released, too.
 
-Orphans (``_ending/orphans.py``) are interrupted by the second method on 3.12, too, because the few
-tool ids of ``sys.monitoring`` are not spent on them. From 3.13 on a thread no longer checks for
-exceptions when it gets the GIL, so only the first method works.
-
-A thread that mostly sleeps gets a ``PendingExit``, which stays until the thread next runs any
-function of the user. That uses the first method, or a trace function on Python 3.11.
+For a thread that mostly sleeps, the ``PendingExit`` stays until the thread next runs any function
+of the user.
 """
 
-import gc
-import opcode
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property, partial
-from itertools import accumulate, chain, repeat, starmap, tee
-from operator import attrgetter, itemgetter, mul
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import accumulate, repeat
 from traceback import FrameSummary, StackSummary
 from types import CodeType, FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy._system.gil import IS_FREE_THREADED
 from otpy.runtime._watch import paused
-from otpy.runtime._watch.loop_places import BACKWARD_JUMPS, item_places, loop_places
-from otpy.runtime._watch.thread_states import call_on_thread
+from otpy.runtime._watch.loop_places import item_places, loop_places
 from otpy.runtime.marks import begins_process, expects_exit, uninterrupted
 from otpy.runtime.reports import function_name, server_class, user_function
 from otpy.runtime.source_lines import OTPY
@@ -47,16 +34,13 @@ from otpy.terms.errors import Interruption, ProcessExit
 
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
-    from otpy.runtime.scheduler import Scheduler
-    from otpy.runtime.threads import ThreadProcess
 
-# Relies on internals of CPython: ``PyThreadState_SetAsyncExc``, the opcodes of loops, the order of
-# trace events, and the points at which a thread releases the GIL. If these change, killed code
-# keeps running, or is interrupted while it holds a lock. Check with tests/runtime/test_orphans.py,
-# tests/runtime/test_watchdog.py and tests/runtime/test_marks.py.
+# Relies on internals of CPython: the opcodes of loops, and the order of monitoring events. If these
+# change, killed code keeps running, or is interrupted while it holds a lock. Check with
+# tests/runtime/test_orphans.py, tests/runtime/test_watchdog.py and tests/runtime/test_marks.py.
 #
 # Relies on internals of CPython: the frames of other threads, greenlets and coroutines can be read
-# without a garbage collection in between, and the frames of ``threading`` have known names. If that
+# without a switch of threads in between, and the frames of ``threading`` have known names. If that
 # changes, stacks are wrong, or reading them hangs or crashes. Check with
 # tests/runtime/test_stacks.py.
 
@@ -100,10 +84,9 @@ current_frames = sys._current_frames  # documented
 # or swallow the exception.
 SPARED = frozenset(("__exit__", "__aexit__", "__del__"))
 INTERRUPT_INTERVAL = 0.002  # seconds between attempts to end a process
-_RESUME = opcode.opmap.get("RESUME", -1)
-# Free-threaded Python has no generations, so a collection would stop all threads while it scans the
-# whole heap. That build does not need one (see ``callers_of``), and ``int`` does nothing instead.
-_collect: Callable[[int], int] = int if IS_FREE_THREADED else gc.collect
+MONITORING = sys.monitoring
+EVENTS = MONITORING.events
+TOOLS = (4, 3)  # ids that Python reserves for no kind of tool
 
 
 def frames_of(thread: threading.Thread | None) -> list[FrameType]:
@@ -135,12 +118,8 @@ def top_frames() -> dict[int, FrameType]:
     This thread's otpy frames are left out, because a function that holds its own frame in a
     variable creates a reference cycle. The cycle would keep every frame that the function has read
     alive, with its variables, until a full garbage collection.
-
-    The youngest generation is collected just before the frames are read; ``callers_of`` says why.
-    Multiplying ``()`` by the result of ``_collect`` gives the empty arguments of
-    ``current_frames``.
     """
-    (tops,) = starmap(current_frames, map(mul, repeat((), 1), map(_collect, repeat(0))))
+    tops = current_frames()
     me = threading.get_ident()
     frame = tops.pop(me, None)
     while frame is not None and frame.f_code.co_filename.startswith(OTPY):
@@ -153,10 +132,7 @@ def top_frames() -> dict[int, FrameType]:
 def callers_of(top: FrameType | None) -> list[FrameType]:
     """Return a frame of another thread and its callers, the innermost first.
 
-    Frame objects are created on request. On Python 3.11 a garbage collection at that moment may let
-    the thread continue and return from that very frame, which may crash the interpreter. So the
-    young garbage is collected first, and no bytecode that could switch threads runs here until all
-    frames have been read.
+    No bytecode runs while the frames are read, so the other thread cannot move in between.
     """
     if top is None:
         return []
@@ -164,11 +140,10 @@ def callers_of(top: FrameType | None) -> list[FrameType]:
         return paused.stacks_from([top])[0]
     found: list[Any] = []
     try:
-        steps = accumulate(repeat("f_back"), getattr, initial=top)
-        found.extend(chain(map(_collect, (0,)), steps))
+        found.extend(accumulate(repeat("f_back"), getattr, initial=top))
     except AttributeError:
         pass  # the outermost frame's ``f_back`` is None, which has none itself
-    return found[1:-1]
+    return found[:-1]
 
 
 def outwards(frame: FrameType | None) -> Iterator[FrameType]:
@@ -291,36 +266,6 @@ class Target(Protocol):
     def turn(self) -> int: ...
 
 
-class Interrupter(Protocol):
-    """Raises an exception in one thread."""
-
-    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
-        """Try to raise ``ProcessExit(reason)`` in the process that runs in ``turn``.
-
-        Return whether it has been raised; the caller repeats the call until then. ``package`` is
-        the package of the process's code.
-        """
-        ...
-
-    def cancel(self) -> None:
-        """Stop trying."""
-        ...
-
-
-class NoInterrupter:
-    """Interrupts nothing, on interpreters for which no method is known."""
-
-    def __init__(self, sched: "Scheduler") -> None:
-        self.sched = sched
-
-    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
-        """Return False."""
-        return False
-
-    def cancel(self) -> None:
-        """Do nothing."""
-
-
 def exit_class(reason: Any) -> type[Interruption]:
     """Return a subclass of ``Interruption``, shown as ``ProcessExit``, that takes no arguments."""
 
@@ -329,75 +274,6 @@ def exit_class(reason: Any) -> type[Interruption]:
 
     members = {"__init__": init, "__module__": ProcessExit.__module__}
     return type(ProcessExit.__name__, (Interruption,), members)
-
-
-class AsyncExcInterrupter:
-    """Sets the exception from outside, at a place where the thread raises it at once."""
-
-    def __init__(self, target: Target) -> None:
-        self.target = target
-
-    @cached_property
-    def _set(self) -> Callable[[int, int], int]:
-        """Python's function that sets an exception, given by its id, in a thread."""
-        import ctypes  # takes 4 ms, and most programs end no busy process
-
-        # A private prototype, because the whole program shares the attributes of ctypes.pythonapi.
-        prototype = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_ulong, ctypes.c_void_p)
-        return prototype(("PyThreadState_SetAsyncExc", ctypes.pythonapi))
-
-    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
-        """See ``Interrupter``."""
-        frames = frames_of(self.target.thread)
-        if not frames:
-            return False
-        at = frames[0].f_lasti  # read only once, because the thread may move during the checks
-        if not _stands_safe(frames, at):
-            return False
-        if not is_own(frames[0], own_package(frames, package)) or not may_end(frames):
-            return False
-        return self._set_if_still(turn, frames[0], at, exit_class(reason))
-
-    def _set_if_still(
-        self, turn: int, frame: FrameType, at: int, error: type[Interruption]
-    ) -> bool:
-        """Set ``error`` if the thread is still at the same instruction, in a single C call.
-
-        No bytecode runs within ``next``, so this thread keeps the GIL and the other cannot move.
-        """
-        ident = self.target.thread.ident  # type: ignore[union-attr]  # it has frames
-        wanted = {(turn, frame, at): (ident, id(error))}
-        # The young garbage is collected first (`() * n` is `()`), because a finalizer that ran
-        # later could release the GIL.
-        collected = map(mul, repeat(()), map(gc.collect, repeat(0)))
-        tops: Iterator[Any] = map(itemgetter(ident), starmap(current_frames, collected))
-        top, again = tee(tops)
-        turns = map(attrgetter("turn"), repeat(self.target))
-        found = zip(turns, top, map(attrgetter("f_lasti"), again), strict=False)
-        chosen = map(wanted.get, found, repeat((0, None)))  # no thread has the id 0
-        try:
-            return bool(next(starmap(self._set, chosen)))
-        except KeyError:  # the thread has ended
-            return False
-
-    def cancel(self) -> None:
-        """Do nothing, because an exception that was set has been raised already."""
-
-
-def _stands_safe(frames: list[FrameType], at: int) -> bool:
-    """Return whether the thread waits for the GIL and will then check for exceptions at once.
-
-    At a backward jump and at a function's beginning, only that check can release the GIL.
-    """
-    top = frames[0]
-    if _is_beginning(top, at):
-        return not _spared(frames)
-    return at >= 0 and top.f_code.co_code[at] in BACKWARD_JUMPS
-
-
-def _is_beginning(frame: FrameType, at: int) -> bool:
-    """Return whether a function is at its beginning; a generator that resumes is not."""
-    return at >= 0 and tuple(frame.f_code.co_code[at : at + 2]) == (_RESUME, 0)
 
 
 def _spared(frames: Iterable[FrameType]) -> bool:
@@ -445,191 +321,115 @@ def _places_of(code: CodeType) -> frozenset[int]:
     return loop_places(code).union(item_places(code))
 
 
-if sys.version_info >= (3, 12):
-    MONITORING = sys.monitoring
-    EVENTS = MONITORING.events
-    TOOLS = (4, 3)  # ids that Python reserves for no kind of tool
+class PendingExits:
+    """Pending exits that share one tool id of ``sys.monitoring``, while there are any."""
 
-    class PendingExits:
-        """Pending exits that share one tool id of ``sys.monitoring``, while there are any."""
+    def __init__(self) -> None:
+        self._tool: int | None = None
+        self._exits: dict[int | None, PendingExit] = {}  # by the id of the thread
+        self._places: dict[int, tuple[CodeType, frozenset[int]]] = {}  # by the id of the code
+        self._packages: frozenset[str] = frozenset()  # all of their functions are watched
+        self._own_codes: set[int] = set()  # the ids of those functions that have run
 
-        def __init__(self) -> None:
-            self._tool: int | None = None
-            self._exits: dict[int | None, PendingExit] = {}  # by the id of the thread
-            self._places: dict[int, tuple[CodeType, frozenset[int]]] = {}  # by the id of the code
-            self._packages: frozenset[str] = frozenset()  # all of their functions are watched
-            self._own_codes: set[int] = set()  # the ids of those functions that have run
+    def watch_stack(self, pending: PendingExit) -> bool:
+        """Watch the user's functions on the thread's stack; False if no tool id is free."""
+        tool = self._tool = self._tool or self._take_tool()
+        if tool is None:
+            return False
+        self._exits[pending.ident] = pending
+        for frame in pending.own_frames(frames_of(pending.target.thread)):
+            code = frame.f_code
+            if id(code) not in self._places:
+                self._places[id(code)] = code, _places_of(code)
+                MONITORING.set_local_events(tool, code, EVENTS.INSTRUCTION | EVENTS.PY_START)
+        return True
 
-        def watch_stack(self, pending: PendingExit) -> bool:
-            """Watch the user's functions on the thread's stack; False if no tool id is free."""
-            tool = self._tool = self._tool or self._take_tool()
-            if tool is None:
-                return False
-            self._exits[pending.ident] = pending
-            for frame in pending.own_frames(frames_of(pending.target.thread)):
-                code = frame.f_code
-                if id(code) not in self._places:
-                    self._places[id(code)] = code, _places_of(code)
-                    MONITORING.set_local_events(tool, code, EVENTS.INSTRUCTION | EVENTS.PY_START)
-            return True
+    def watch_thread(self, pending: PendingExit) -> bool:
+        """Do as ``watch_stack``, and also watch the functions that a library may call."""
+        if not self.watch_stack(pending) or self._tool is None:
+            return False
+        if pending.package not in self._packages:
+            self._packages |= {pending.package}
+            MONITORING.set_events(self._tool, EVENTS.PY_START)
+            MONITORING.restart_events()  # ``_begun`` may have disabled them in this package
+        return True
 
-        def watch_thread(self, pending: PendingExit, proc: "ThreadProcess") -> bool:
-            """Do as ``watch_stack``, and also watch the functions that a library may call."""
-            if not self.watch_stack(pending) or self._tool is None:
-                return False
-            if pending.package not in self._packages:
-                self._packages |= {pending.package}
-                MONITORING.set_events(self._tool, EVENTS.PY_START)
-                MONITORING.restart_events()  # ``_begun`` may have disabled them in this package
-            return True
+    def _take_tool(self) -> int | None:
+        for tool in TOOLS:
+            try:
+                MONITORING.use_tool_id(tool, "otpy watchdog")
+            except ValueError:
+                continue  # another tool uses this id
+            MONITORING.register_callback(tool, EVENTS.PY_START, self._begun)
+            MONITORING.register_callback(tool, EVENTS.INSTRUCTION, self._reached)
+            return tool
+        return None
 
-        def _take_tool(self) -> int | None:
-            for tool in TOOLS:
-                try:
-                    MONITORING.use_tool_id(tool, "otpy watchdog")
-                except ValueError:
-                    continue  # another tool uses this id
-                MONITORING.register_callback(tool, EVENTS.PY_START, self._begun)
-                MONITORING.register_callback(tool, EVENTS.INSTRUCTION, self._reached)
-                return tool
-            return None
-
-        def _reached(self, code: CodeType, at: int) -> object:
-            _, places = self._places.get(id(code), (code, None))
-            if places is not None and at not in places:
-                return MONITORING.DISABLE
-            if places and (pending := self._exits.get(threading.get_ident())):
-                frame = sys._getframe(1)
-                if pending.stops_at(frame, at):
-                    pending.raise_in(frame)
-            return None
-
-        def _begun(self, code: CodeType, at: int) -> object:
+    def _reached(self, code: CodeType, at: int) -> object:
+        _, places = self._places.get(id(code), (code, None))
+        if places is not None and at not in places:
+            return MONITORING.DISABLE
+        if places and (pending := self._exits.get(threading.get_ident())):
             frame = sys._getframe(1)
-            if pending := self._exits.get(threading.get_ident()):
-                pending.function_begins(frame)
-            if id(code) in self._places or id(code) in self._own_codes:
-                return None
-            if not any(is_own(frame, package) for package in self._packages):
-                return MONITORING.DISABLE  # so that libraries run at full speed on all threads
-            self._own_codes.add(id(code))
+            if pending.stops_at(frame, at):
+                pending.raise_in(frame)
+        return None
+
+    def _begun(self, code: CodeType, at: int) -> object:
+        frame = sys._getframe(1)
+        if pending := self._exits.get(threading.get_ident()):
+            pending.function_begins(frame)
+        if id(code) in self._places or id(code) in self._own_codes:
             return None
+        if not any(is_own(frame, package) for package in self._packages):
+            return MONITORING.DISABLE  # so that libraries run at full speed on all threads
+        self._own_codes.add(id(code))
+        return None
 
-        def cancel(self, pending: PendingExit) -> None:
-            """Stop watching for an exit; release the tool id with the last one."""
-            pending.is_cancelled = True
-            if self._exits.get(pending.ident) is pending:
-                del self._exits[pending.ident]
-            tool = self._tool
-            if self._exits or tool is None:
-                return
-            MONITORING.register_callback(tool, EVENTS.PY_START, None)
-            MONITORING.register_callback(tool, EVENTS.INSTRUCTION, None)
-            for code, _ in self._places.values():
-                MONITORING.set_local_events(tool, code, 0)
-            if self._packages:
-                MONITORING.set_events(tool, 0)
-                MONITORING.restart_events()  # for the next user of the id
-            MONITORING.free_tool_id(tool)
-            self._tool = None
-            self._places = {}
-            self._packages = frozenset()
-            self._own_codes = set()
-
-    class MonitoringInterrupter:
-        """Lets the thread itself raise the exception, at the next safe place."""
-
-        def __init__(self, target: Target) -> None:
-            self.target = target
-            self._exits = PendingExits()
-            self._pending: PendingExit | None = None
-
-        def interrupt(self, turn: int, package: str, reason: Any) -> bool:
-            """See ``Interrupter``."""
-            if self._pending is None:
-                self._pending = PendingExit(self.target, turn, package, reason)
-            if not self._pending.is_raised:
-                self._exits.watch_stack(self._pending)
-            return self._pending.is_raised
-
-        def cancel(self) -> None:
-            """Stop watching and release the tool id."""
-            if self._pending is not None:
-                self._exits.cancel(self._pending)
-                self._pending = None
-
-else:
-
-    class PendingExits:
-        """Pending exits, each with a trace function on its thread."""
-
-        def watch_thread(self, pending: PendingExit, proc: "ThreadProcess") -> bool:
-            """Trace the thread; return False if that is not possible."""
-            tracer = _Tracer(pending)
-            tracer.watch(frames_of(proc.thread))  # so that the very next instruction is an event
-            with proc.lock:  # a thread takes it after ``body_over`` is set, and before it ends
-                if proc.thread_state is None or proc.body_over:
-                    return False
-                call_on_thread(proc.thread_state, tracer.install)
-            return True
-
-        def cancel(self, pending: PendingExit) -> None:
-            """Let the trace function remove itself."""
-            pending.is_cancelled = True
-
-    class _Tracer:
-        """The trace functions of one thread. Python removes them when one raises."""
-
-        def __init__(self, pending: PendingExit) -> None:
-            self.pending = pending
-
-        def watch(self, frames: list[FrameType]) -> None:
-            for frame in self.pending.own_frames(frames):
-                frame.f_trace = partial(self._reached, _places_of(frame.f_code))
-                frame.f_trace_opcodes = True
-
-        def install(self, frame: FrameType) -> None:
-            sys.settrace(self._begun)
-            self.watch(list(outwards(frame)))
-            if _is_beginning(frame, frame.f_lasti):  # this hook cannot raise, but the next one can
-                frame.f_trace = self._first_step
-            elif frame.f_lasti in item_places(frame.f_code) and frame.f_trace is not None:
-                frame.f_trace = partial(self._took_item, frame.f_lasti, frame.f_trace)
-
-        def _took_item(self, at: int, usual: Any, frame: FrameType, event: str, _: object) -> None:
-            """Raise what was due at the instruction at which ``install`` has run."""
-            if event == "opcode" and frame.f_code.co_code[frame.f_lasti] != opcode.opmap["NOP"]:
-                frame.f_trace = usual
-                if self.pending.stops_at(frame, at):
-                    self.pending.raise_in(frame)
-
-        def _first_step(self, frame: FrameType, event: str, _: object) -> None:
-            frame.f_trace = None
-            self.pending.function_begins(frame)
-
-        def _begun(self, frame: FrameType, event: str, _: object) -> None:
-            if self.pending.is_cancelled:
-                sys.settrace(None)
-            elif _is_beginning(frame, frame.f_lasti):
-                self.pending.function_begins(frame)
-
-        def _reached(self, places: frozenset[int], frame: FrameType, event: str, _: object) -> None:
-            at = frame.f_lasti
-            if event == "opcode" and at in places and self.pending.stops_at(frame, at):
-                self.pending.raise_in(frame)
+    def cancel(self, pending: PendingExit) -> None:
+        """Stop watching for an exit; release the tool id with the last one."""
+        pending.is_cancelled = True
+        if self._exits.get(pending.ident) is pending:
+            del self._exits[pending.ident]
+        tool = self._tool
+        if self._exits or tool is None:
+            return
+        MONITORING.register_callback(tool, EVENTS.PY_START, None)
+        MONITORING.register_callback(tool, EVENTS.INSTRUCTION, None)
+        for code, _ in self._places.values():
+            MONITORING.set_local_events(tool, code, 0)
+        if self._packages:
+            MONITORING.set_events(tool, 0)
+            MONITORING.restart_events()  # for the next user of the id
+        MONITORING.free_tool_id(tool)
+        self._tool = None
+        self._places = {}
+        self._packages = frozenset()
+        self._own_codes = set()
 
 
-def orphan_interrupter(target: Target) -> Interrupter:
-    """Return the interrupter for an orphan's thread on this version of Python."""
-    if sys.version_info >= (3, 13):
-        return MonitoringInterrupter(target)
-    return AsyncExcInterrupter(target)
+class Interrupter:
+    """Lets one thread raise an exception, at the next safe place."""
 
+    def __init__(self, target: Target) -> None:
+        self.target = target
+        self._exits = PendingExits()
+        self._pending: PendingExit | None = None
 
-def interrupter(sched: "Scheduler") -> Interrupter:
-    """Return the interrupter for a scheduler's thread on this interpreter."""
-    if sys.implementation.name != "cpython":
-        return NoInterrupter(sched)
-    if sys.version_info >= (3, 12):
-        return MonitoringInterrupter(sched)
-    return AsyncExcInterrupter(sched)
+    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
+        """Try to raise ``ProcessExit(reason)`` in the process that runs in ``turn``.
+
+        Return whether it has been raised; the caller repeats the call until then. ``package`` is
+        the package of the process's code.
+        """
+        if self._pending is None:
+            self._pending = PendingExit(self.target, turn, package, reason)
+        if not self._pending.is_raised:
+            self._exits.watch_stack(self._pending)
+        return self._pending.is_raised
+
+    def cancel(self) -> None:
+        """Stop watching and release the tool id."""
+        if self._pending is not None:
+            self._exits.cancel(self._pending)
+            self._pending = None

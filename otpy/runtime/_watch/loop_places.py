@@ -1,12 +1,11 @@
 """The instructions between two iterations of a loop, at which an exception may be raised.
 
-Up to Python 3.14 the compiler leaves some instructions out of a function's exception table, because
+The compiler of Python 3.14 leaves some instructions out of a function's exception table, because
 they cannot fail: the ``NOP`` of a ``try``, and the jumps that follow a condition. An exception
 there would bypass the ``with`` and ``finally`` around the loop.
 """
 
 import opcode
-import sys
 from functools import lru_cache
 from itertools import pairwise
 from types import CodeType, FrameType
@@ -79,14 +78,13 @@ def _jumps(code: CodeType) -> list[_Jump]:
     """
     import dis
 
-    bytecode: Any = dis.Bytecode(code)
     covered = handlers_of(code)
     jumps: list[_Jump] = []
     was_covered = False  # whether the table has the last instruction that was no jump
     follows_condition = False
-    for step in bytecode:
+    for step in dis.get_instructions(code):
         is_covered = step.offset in covered
-        if step.opcode in BACKWARD_JUMPS and not _leaves_handler(step, bytecode.exception_entries):
+        if step.opcode in BACKWARD_JUMPS:
             has_handler = is_covered or (follows_condition and was_covered)
             if step.opname == "JUMP_BACKWARD" and is_covered == has_handler:
                 place = _with_prefix(code, step.offset)
@@ -101,19 +99,6 @@ def _jumps(code: CodeType) -> list[_Jump]:
             was_covered = is_covered
             follows_condition = False
     return jumps
-
-
-def _leaves_handler(jump: Any, entries: list[Any]) -> bool:
-    """Return whether a jump leads from an ``except`` to the code after it, and so is no loop.
-
-    Python 3.12 puts handlers at the end of a function, and has no other opcode for this jump.
-    """
-    first_handler = min((entry.target for entry in entries), default=0)
-    if sys.version_info[:2] != (3, 12) or not jump.argval < first_handler <= jump.offset:
-        return False
-    before = [one for one in entries if one.start < first_handler and one.target <= jump.offset]
-    handler = max((one.target for one in before), default=None)
-    return any(one.start < jump.argval for one in before if one.target == handler)
 
 
 def _with_prefix(code: CodeType, offset: int) -> int:

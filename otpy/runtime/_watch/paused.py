@@ -81,7 +81,7 @@ def _pauser() -> Callable[[Callable[[], bool]], None] | None:
 
         visitor = PYFUNCTYPE(c_int)
         visit = PYFUNCTYPE(None, visitor, c_void_p)(("PyUnstable_GC_VisitObjects", pythonapi))
-    except (ImportError, AttributeError):  # this build has no ctypes, or hides its C functions
+    except ImportError, AttributeError:  # this build has no ctypes, or hides its C functions
         return None
     return lambda function: visit(visitor(function), None)
 
@@ -90,7 +90,7 @@ def _has_audit_hook() -> bool:
     """Return whether the program may have an audit hook. Python has no function that tells."""
     try:
         _auditor()(b"otpy.probe", b"(")  # the format is invalid, so no hook gets this event
-    except (SystemError, ImportError, AttributeError):
+    except SystemError, ImportError, AttributeError:
         return True
     return False
 

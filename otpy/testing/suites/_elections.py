@@ -135,7 +135,7 @@ def check_rival_waits(rival: Store[Any], until: float, mistake: str) -> None:
 
 
 @contextmanager
-def before_each_line(store: Store[Any], step: Callable[[], object]) -> Generator[None, None, None]:
+def before_each_line(store: Store[Any], step: Callable[[], object]) -> Generator[None]:
     """Call ``step`` before this thread runs a line of the modules that define a store."""
     modules = {base.__module__ for base in store.__class__.__mro__}
 

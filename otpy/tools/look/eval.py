@@ -48,5 +48,5 @@ def _asker() -> str:
     """Return who asks, for the log of the node."""
     try:
         return f"{getpass.getuser()} on {socket.gethostname()}"
-    except (OSError, KeyError):  # a user without a name, as in some containers
+    except OSError, KeyError:  # a user without a name, as in some containers
         return f"a user on {socket.gethostname()}"

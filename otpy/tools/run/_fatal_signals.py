@@ -29,5 +29,5 @@ def _has_handler(number: int) -> bool:
 
         prototype = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)
         return prototype(("PyOS_getsig", ctypes.pythonapi))(number) is not None
-    except (ImportError, OSError, AttributeError):  # Python has no ctypes, or is linked statically
+    except ImportError, OSError, AttributeError:  # Python has no ctypes, or is linked statically
         return False

@@ -138,7 +138,7 @@ def _is_maker(value: Any) -> bool:
         return False
     try:
         signature(value).bind()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return not inspect.iscoroutinefunction(value)
 

@@ -1,4 +1,4 @@
-"""What Python 3.14 and later allow in a user's program."""
+"""Lazy annotations, inherited contexts and other recent features in a user's program."""
 
 import re
 import subprocess
@@ -18,10 +18,7 @@ from otpy.beam._typed_requests import wanted_by
 from otpy.tools.run.target import _is_maker
 from tests.helpers.logs import without_watchdog
 
-needs_3_14 = pytest.mark.skipif(sys.version_info < (3, 14), reason="it is new in Python 3.14")
 
-
-@needs_3_14
 @pytest.mark.otpy_leaves_processes
 def test_annotations_may_name_what_only_the_type_checker_imports(node):
     @tagged("get")
@@ -60,7 +57,6 @@ def test_a_timeout_names_the_types_of_a_union(node):
         process.receive(int | bytes, timeout=0)
 
 
-@needs_3_14
 def test_a_thread_that_inherits_the_context_of_a_task_is_a_process_of_its_own():
     source = """
         import asyncio, threading

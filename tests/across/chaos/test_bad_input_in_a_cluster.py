@@ -317,8 +317,7 @@ def there_are_no_more_threads() -> None:
         raise RuntimeError("can't start new thread")
 
     with pytest.MonkeyPatch.context() as scarce:
-        name = "_start_joinable_thread"  # from Python 3.13 on
-        scarce.setattr(threading, name if hasattr(threading, name) else "_start_new_thread", refuse)
+        scarce.setattr(threading, "_start_joinable_thread", refuse)
         with pytest.raises(Exception, match="can't start new thread"):
             gen_server.start(Other, None, name=Other)
     gen_server.stop(gen_server.start(Other, None, name=Other))

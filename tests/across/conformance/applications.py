@@ -112,7 +112,7 @@ def quiet() -> None:
 
 
 @contextmanager
-def refused(reason: Any) -> Generator[pytest.ExceptionInfo[ApplicationError], None, None]:
+def refused(reason: Any) -> Generator[pytest.ExceptionInfo[ApplicationError]]:
     """The block raises ``ApplicationError`` with this reason."""
     with pytest.raises(ApplicationError) as caught:
         yield caught

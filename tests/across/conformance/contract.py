@@ -4,7 +4,6 @@
 """
 
 import ast
-import gc
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -43,8 +42,6 @@ LINES = {
 def named_tests() -> dict[str, list[str]]:
     """The conformance tests, by the id in their name; "" has those that name none."""
     found: dict[str, list[str]] = {}
-    # In Python 3.11 ``ast.parse`` fails if a collection meanwhile logs an old task's traceback.
-    gc.collect()
     for file in sorted([*HERE.glob("test_*.py"), *ROOT.glob("tests/testing/test_kit*.py")]):
         if file.name in ("test_contract_ids.py", "test_core_ids.py", "test_isolated.py"):
             continue

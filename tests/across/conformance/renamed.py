@@ -70,7 +70,7 @@ def moment_passes() -> None:
 
 
 @contextmanager
-def two_nodes(directory: Path) -> Generator[Nodes, None, None]:
+def two_nodes(directory: Path) -> Generator[Nodes]:
     """The test is a process of the nameless one."""
     with (
         start_node(B, cookie=COOKIE, directory=directory) as far,  # takes some milliseconds

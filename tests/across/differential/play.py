@@ -277,7 +277,7 @@ def quiet(world: World, root: Pid | None) -> Rows:
             if before == later and not strays:
                 return lines
             why = " ".join(strays) or why
-        except (Moving, CallExit):
+        except Moving, CallExit:
             pass
         if clock.now() > deadline:
             raise NeverQuiet(why)

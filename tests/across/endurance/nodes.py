@@ -154,7 +154,7 @@ class Nodes:
                 processes = self.drill.call(host, f"{APPLICATION}:processes", timeout=0.5)
                 stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
                 files = len(os.listdir(f"/proc/{pid}/fd"))
-            except (DrillFailed, RemoteError, OSError):
+            except DrillFailed, RemoteError, OSError:
                 continue  # it is paused, or has ended
             used = {"memory": int(stat[21]) * PAGE, "threads": int(stat[17]), "files": files}
             busy = (int(stat[11]) + int(stat[12])) / TICK

@@ -12,8 +12,6 @@ from otpy.runtime.tasks import TaskProcess
 
 ROUNDS = 5
 STEPS = 20  # operations of a round
-# Python 3.11 calls a comprehension, and later versions do not.
-COMPREHENSIONS = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>", "<genexpr>"))
 
 
 def prolong_turn():
@@ -58,7 +56,7 @@ class Calls:
             sys.setprofile(None)
         elif event == "call" and (seen := self._seen) is not None:
             code = frame.f_code
-            if code.co_filename.startswith(OTPY) and code.co_name not in COMPREHENSIONS:
+            if code.co_filename.startswith(OTPY) and code.co_name != "<genexpr>":
                 seen.append(code)
                 prolong_turn()
 

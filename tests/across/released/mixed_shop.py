@@ -318,7 +318,7 @@ def client(bank: list[At], life: str) -> None:
         try:
             gen_server.call(cart(f"{life}/{number % CARTS}"), item)
             ANSWERED["items"].append(item.origin)
-        except (CallExit, CallTimeout):
+        except CallExit, CallTimeout:
             pass  # the cart is moving
         registry.update_value("users", life, lambda _, item=item: item)
         presence.update("visitors", self_pid(), "all", life, item)
@@ -331,7 +331,7 @@ def client(bank: list[At], life: str) -> None:
 def transferred(bank: list[At], transfer: Transfer, once: tuple[str, int]) -> bool:
     try:
         assert ra.process_command(bank, transfer, once=once).reply == transfer
-    except (ra.NotDone, ra.MaybeDone):
+    except ra.NotDone, ra.MaybeDone:
         return False
     return True
 

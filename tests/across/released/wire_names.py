@@ -133,7 +133,7 @@ def name_of(value: Any) -> str | None:
         return None
     try:
         name = codec.function_text(value)
-    except (OtpyError, AttributeError):
+    except OtpyError, AttributeError:
         return None
     return name if name.startswith("otpy.") else None
 

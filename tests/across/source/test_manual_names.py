@@ -76,7 +76,7 @@ def is_member(name, page):
         return True
     try:
         return re.search(rf"\b{member}\b", inspect.getsource(value_of(owner))) is not None
-    except (AttributeError, ImportError):
+    except AttributeError, ImportError:
         return False
 
 
@@ -95,7 +95,7 @@ def test_each_qualified_name_exists_and_takes_the_options_shown(page):
                 continue
             try:
                 value = value_of(name)
-            except (AttributeError, ImportError):
+            except AttributeError, ImportError:
                 if not (is_logger(name) or is_member(name, page)):
                     wrong.append(name)
                 continue

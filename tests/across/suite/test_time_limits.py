@@ -20,7 +20,7 @@ def test_a_block_that_ends_too_early_fails():
 
 
 @pytest.mark.skipif(
-    sys.platform == "win32" or not getattr(sys, "_is_gil_enabled", lambda: True)(),
+    sys.platform == "win32" or not sys._is_gil_enabled(),
     reason="it stops all threads by a call of libc that keeps the interpreter's lock",
 )
 def test_a_stall_does_not_count():

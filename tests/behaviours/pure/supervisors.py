@@ -277,6 +277,6 @@ def play(plan: Plan, machine: type[Restarts] = Restarts) -> None:
 def agrees(plan: Plan, machine: type[Restarts] = Restarts) -> bool:
     try:
         play(plan, machine)
-    except (AssertionError, KeyError, ValueError):
+    except AssertionError, KeyError, ValueError:
         return False
     return True

@@ -201,7 +201,7 @@ def play(plan: Plan, machine: type[Dynamic] = Dynamic) -> None:
 def agrees(plan: Plan, machine: type[Dynamic] = Dynamic) -> bool:
     try:
         play(plan, machine)
-    except (AssertionError, KeyError):
+    except AssertionError, KeyError:
         return False
     return True
 

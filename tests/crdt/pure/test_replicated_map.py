@@ -90,7 +90,7 @@ def test_a_seeded_mistake_is_found(mistake):
     for seed in range(3000):
         try:
             play(seed, mistake)
-        except (AssertionError, KeyError):
+        except AssertionError, KeyError:
             return
     pytest.fail("3000 seeds found nothing")
 

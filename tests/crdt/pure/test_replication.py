@@ -110,7 +110,7 @@ def test_a_seeded_mistake_is_found(mistake):
     for seed in range(2000):
         try:
             play(seed, mistake)
-        except (AssertionError, KeyError):
+        except AssertionError, KeyError:
             return
     pytest.fail("2000 seeds found nothing")
 

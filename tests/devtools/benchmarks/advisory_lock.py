@@ -104,7 +104,7 @@ FAULTS: dict[str, Callable[[Copy], None]] = {
 
 
 @contextmanager
-def running(variant: str, port: int, database: str, folder: str) -> Generator[Copy, None, None]:
+def running(variant: str, port: int, database: str, folder: str) -> Generator[Copy]:
     with Proxy(("127.0.0.1", port)) as proxy, tempfile.TemporaryDirectory() as home:
         url = f"postgresql+psycopg://postgres@127.0.0.1:{proxy.port}/{database}"
         with STARTING:

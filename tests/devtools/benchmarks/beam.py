@@ -41,7 +41,7 @@ def version() -> str:
 
 
 @contextmanager
-def alone() -> Generator[Talker, None, None]:
+def alone() -> Generator[Talker]:
     """A BEAM without distribution."""
     node = Talker([shutil.which("elixir") or "elixir", SCRIPT])
     try:
@@ -51,7 +51,7 @@ def alone() -> Generator[Talker, None, None]:
 
 
 @contextmanager
-def _epmd() -> Generator[dict[str, str], None, None]:
+def _epmd() -> Generator[dict[str, str]]:
     """An epmd of our own on the loopback interface, gone afterwards; the nodes' environment."""
     port = free_port()
     env = {**os.environ, "ERL_EPMD_PORT": str(port), "ERL_EPMD_ADDRESS": "127.0.0.1"}
@@ -73,9 +73,7 @@ def _epmd() -> Generator[dict[str, str], None, None]:
 
 
 @contextmanager
-def nodes(
-    count: int, *flags: str, script: str = SCRIPT
-) -> Generator[dict[str, Talker], None, None]:
+def nodes(count: int, *flags: str, script: str = SCRIPT) -> Generator[dict[str, Talker]]:
     """So many nodes by name, each alone yet; ``flags`` are for ``erl``."""
     cookie = secrets.token_hex(16)
     names = [f"bench_{number}@127.0.0.1" for number in range(count)]
@@ -108,7 +106,7 @@ def meet(nodes: Mapping[str, Talker]) -> float:
 
 
 @contextmanager
-def pair() -> Generator[tuple[Talker, str], None, None]:
+def pair() -> Generator[tuple[Talker, str]]:
     """Two nodes: one to ask, and the name of the other, which serves."""
     with nodes(2) as made:
         (_, here), (name, there) = made.items()

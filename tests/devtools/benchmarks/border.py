@@ -13,7 +13,7 @@ OTPY = "otpy@127.0.0.1"
 
 
 @contextmanager
-def _three() -> Generator[tuple[Worker, Talker, str], None, None]:
+def _three() -> Generator[tuple[Worker, Talker, str]]:
     """An otpy node, an Elixir node to ask, and the name of another one, which serves."""
     with beam.nodes(2) as made, ExitStack() as stack:
         (_, here), (name, there) = made.items()

@@ -20,7 +20,7 @@ APART = ("-kernel dist_auto_connect once", "-kernel prevent_overlapping_partitio
 
 
 @contextmanager
-def _cluster() -> Generator[tuple[Demo, list[str]], None, None]:
+def _cluster() -> Generator[tuple[Demo, list[str]]]:
     """Three nodes of the demo that agree on a leader; their names."""
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder:
         demo = Demo(folder, Timeline(True, io.StringIO()))

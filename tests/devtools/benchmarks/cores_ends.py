@@ -38,7 +38,7 @@ class Pairs:
         self.callers = ThreadPoolExecutor(pairs)
 
     def has_gil(self) -> bool:
-        return getattr(sys, "_is_gil_enabled", lambda: True)()
+        return sys._is_gil_enabled()
 
     def calls(self, steps: int, count: int) -> None:
         """Call each server ``count`` times."""

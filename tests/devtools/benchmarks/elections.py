@@ -38,7 +38,7 @@ POLLED = Reach("<= 0.15 s", 0.15)  # followers in MySQL ask ten times a second
 
 
 @contextmanager
-def _nodes() -> Generator[list[Node], None, None]:
+def _nodes() -> Generator[list[Node]]:
     with tempfile.TemporaryDirectory() as folder:
         options: Any = {"cookie": secrets.token_hex(16), "directory": folder}
         with start_node("a@127.0.0.1", **options) as a, start_node("b@127.0.0.1", **options) as b:
@@ -46,7 +46,7 @@ def _nodes() -> Generator[list[Node], None, None]:
 
 
 @contextmanager
-def _server(name: str) -> Generator[Any, None, None]:
+def _server(name: str) -> Generator[Any]:
     module = importlib.import_module(f"tests.helpers.servers.{name}")
     if missing := getattr(module, "REAL_MISSING", module.MISSING):
         yield str(missing)

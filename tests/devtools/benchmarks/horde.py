@@ -17,7 +17,7 @@ CONVERGE_TIMEOUT = 120.0  # seconds
 
 
 @contextmanager
-def _cluster(nodes: str = "abc") -> Generator[Cluster, None, None]:
+def _cluster(nodes: str = "abc") -> Generator[Cluster]:
     """Three nodes, of which these have a registry."""
     with Cluster(3, modules=[ends]) as cluster:
         cluster.start_all([(Registry, {"name": ends.NAMES})], list(nodes))

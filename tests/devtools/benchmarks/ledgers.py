@@ -15,7 +15,7 @@ LEDGERS = ("postgres", "mariadb", "redis")
 
 
 @contextmanager
-def empty_ledgers(name: str) -> Generator[list[str], None, None]:
+def empty_ledgers(name: str) -> Generator[list[str]]:
     """Return two empty ledgers on one server."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         module = import_module(f"tests.helpers.servers.{name}")

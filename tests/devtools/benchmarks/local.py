@@ -79,7 +79,7 @@ def hog(stop: threading.Event) -> None:
 
 
 @contextmanager
-def hogs(count: int) -> Generator[None, None, None]:
+def hogs(count: int) -> Generator[None]:
     """Run with so many hog threads."""
     stop = threading.Event()
     threads = [threading.Thread(target=hog, args=(stop,), daemon=True) for _ in range(count)]

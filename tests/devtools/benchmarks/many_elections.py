@@ -50,7 +50,7 @@ def _new_database(server: Any) -> str:
 
 
 @contextmanager
-def _hosts(server: Any, count: int, **settings: Any) -> Generator[Hosts, None, None]:
+def _hosts(server: Any, count: int, **settings: Any) -> Generator[Hosts]:
     url = server.url(database=_new_database(server))
     with (
         tempfile.TemporaryDirectory() as folder,

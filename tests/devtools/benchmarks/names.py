@@ -22,7 +22,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 @contextmanager
-def _otpy(count: int) -> Generator[list[Worker], None, None]:
+def _otpy(count: int) -> Generator[list[Worker]]:
     """So many programs that are about to be nodes of one cluster."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="otpy-bench-"))

@@ -235,7 +235,7 @@ def absent(plan: Plan) -> str:
 
 
 @contextmanager
-def _clusters(missing: str) -> Generator[dict[str, Any], None, None]:
+def _clusters(missing: str) -> Generator[dict[str, Any]]:
     """A new cluster of each candidate."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="otpy-bench-"))

@@ -88,7 +88,7 @@ def at_once(asked: Iterable[Callable[[], Any]]) -> list[Any]:
 
 
 @contextlib.contextmanager
-def worker(what: str, *args: Any, python: str = sys.executable) -> Generator[Worker, None, None]:
+def worker(what: str, *args: Any, python: str = sys.executable) -> Generator[Worker]:
     """A worker for the time of a block."""
     made = Worker(what, *args, python=python)
     try:

@@ -30,6 +30,6 @@ def test_a_seeded_mistake_is_found(broken: type[Dispatcher]) -> None:
     for seed in range(3000):
         try:
             play(seed, (broken,))
-        except (AssertionError, KeyError, IndexError):
+        except AssertionError, KeyError, IndexError:
             return
     pytest.fail("3000 seeds found nothing")

@@ -88,7 +88,7 @@ def test_a_seeded_mistake_is_found(broken: type[g.Names]) -> None:
                 network.register(node, "x")
             network.settle()
             assert sorted(network.answers.values()) == [False, False, False, True]
-        except (AssertionError, RecursionError):
+        except AssertionError, RecursionError:
             return
     pytest.fail("300 seeds found nothing")
 

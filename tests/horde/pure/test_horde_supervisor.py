@@ -71,7 +71,7 @@ def test_a_seeded_mistake_is_found(mistake, first):
     for seed in range(first, first + 300):
         try:
             play(seed, mistake)
-        except (AssertionError, KeyError):
+        except AssertionError, KeyError:
             return
     pytest.fail("300 seeds found nothing")
 
@@ -93,7 +93,7 @@ def test_a_wrong_order_of_entries_is_found(monkeypatch, rank, first):
     for seed in range(first, first + 600):
         try:
             play(seed)
-        except (AssertionError, KeyError):
+        except AssertionError, KeyError:
             return
     pytest.fail("600 seeds found nothing")
 

@@ -5,7 +5,6 @@ tests cannot collide. Its first process ends with a pipe from the test, and the 
 all others. So no process and no namespace is left, even if the test is killed.
 """
 
-import ctypes
 import json
 import os
 import shutil
@@ -235,9 +234,7 @@ class Host:
     def _socket_inside(self):
         """Move the calling thread into the host's network for good, and make a socket there."""
         with open(f"/proc/{self.pid}/ns/net") as namespace:
-            failed = ctypes.CDLL(None).setns(namespace.fileno(), 0)  # Python 3.11 has no os.setns
-        if failed:
-            raise RuntimeError(f"cannot enter the network of {self.address}")
+            os.setns(namespace)
         return socket.socket()
 
     def serves(self):

@@ -63,7 +63,7 @@ class Customers:
         def attempt():
             try:
                 status, text = next(self.hosts).request(method, path, key=key)
-            except (ConnectionError, HTTPException):
+            except ConnectionError, HTTPException:
                 return None  # this host is being replaced
             if status >= 500:
                 self.errors.append(path)

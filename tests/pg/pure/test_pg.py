@@ -39,7 +39,7 @@ def test_a_seeded_mistake_is_found(broken: type[pg.Groups]) -> None:
     for seed in range(first, first + 1500):
         try:
             play(seed, broken)
-        except (AssertionError, KeyError, IndexError, RecursionError):
+        except AssertionError, KeyError, IndexError, RecursionError:
             return
     pytest.fail("1500 seeds found nothing")
 

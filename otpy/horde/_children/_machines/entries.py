@@ -130,7 +130,7 @@ def read(value: Any) -> Entry | None:
             facts = _decode(value[ENTRY_FIELDS + 1])
         else:
             facts = Facts(ran=entry.state != "assigned" or entry.epoch > 0)
-    except (TypeError, msgspec.MsgspecError):
+    except TypeError, msgspec.MsgspecError:
         return None
     return msgspec.structs.replace(entry, facts=facts)
 

@@ -19,9 +19,10 @@ echo force-unsafe-io >root/etc/dpkg/dpkg.cfg.d/fast
 chroot root apt-get update -qq
 mkdir images
 
-# Like python:3.13-slim, this has no libpq. Its pip finds packages without a network.
-add python3 python3-pip python3-venv python-is-python3 tzdata netbase
-rm root/usr/lib/python3*/EXTERNALLY-MANAGED
+# Like python:3.15-slim, this has no libpq. Its pip finds packages without a network.
+add tzdata netbase
+mv python root/opt/python
+ln -s /opt/python/bin/{python,python3,pip} root/usr/local/bin
 mv packages root/packages
 printf '[global]\nno-index = true\nfind-links = /packages\n' >root/etc/pip.conf
 archive python

@@ -11,7 +11,7 @@ from tests.helpers.programs import PYTHON
 
 HERE = Path(__file__).parent
 BUILD_TIMEOUT = 900  # seconds
-PYTHON_VERSION = "3.13"  # that of Debian 13
+PYTHON_VERSION = "3.15"  # from conda-forge, because Debian 13 has only 3.13
 ADDRESS = "10.9.0.1"  # in the host's own network namespace, which no cable leaves
 PROJECT = "/srv/shop"  # a user's project, with the wheel in it
 UNPLUGGED = "/etc/unplugged"  # if this file exists, the host boots without its network
@@ -46,9 +46,11 @@ FILES = {
 def build(sandbox):
     """Build the file system, and return its path."""
     needs.program("debootstrap")
+    needs.program("micromamba")
     folder, root = sandbox.folder, sandbox.folder / "root"
     device = ["sh", "-c", 'mknod "$0" c 1 3 && echo > "$0"', folder / "null"]
     skip_if_refused("a file system with devices", device)
+    download_python(folder)
     download_packages(folder)
     apart = ["unshare", "--mount", "--pid", "--uts", "--ipc", "--fork", "--mount-proc"]
     command = sandbox.inside("build", *apart, "bash", HERE / "build.sh")
@@ -64,6 +66,13 @@ def build(sandbox):
     (project / "requirements.txt").touch()
     shutil.move(folder / "wheels", project)
     return root
+
+
+def download_python(folder):
+    """Get the host's Python, which works once it has been copied to ``/opt/python``."""
+    options = ["--prefix", folder / "python", "--relocate-prefix", "/opt/python", "--copy"]
+    packages = ["-c", "conda-forge", f"python={PYTHON_VERSION}", "pip"]
+    programs.run(["micromamba", "create", "-qy", *options, *packages], timeout=BUILD_TIMEOUT)
 
 
 def download_packages(folder):
