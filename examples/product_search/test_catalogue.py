@@ -17,7 +17,10 @@ PRODUCTS = Path(catalogue.__file__).with_name("products.csv")
 
 def folder_of_the_model() -> Path:
     try:
-        return Path(hub.snapshot_download(catalogue.MODEL, allow_patterns=catalogue.FILES))
+        with pytest.MonkeyPatch.context() as patch:
+            # A mirror may be slow, but the hub's client cannot handle an endless timeout.
+            patch.setattr(hub.constants, "HF_HUB_ETAG_TIMEOUT", 240)
+            return Path(hub.snapshot_download(catalogue.MODEL, allow_patterns=catalogue.FILES))
     except OSError as error:
         pytest.skip(f"the model cannot be downloaded: {error}")
 
