@@ -9,7 +9,7 @@ coroutine; use ``await aio.agent.get(...)`` there.
 
 import inspect
 from collections.abc import Callable
-from typing import Any, ClassVar, TypeVar, Unpack
+from typing import Any, ClassVar, Unpack
 
 from otpy import gen_server
 from otpy.behaviours._callback_module import (
@@ -38,7 +38,6 @@ from otpy.terms.texts import shown, shown_result
 from otpy.terms.values import CalledBack, Seconds, in_seconds, is_tuple
 
 LOG = logger("otpy.gen_server")
-T = TypeVar("T")
 Name = str | type | Global | Via | None
 
 
@@ -225,7 +224,7 @@ def start(
     )
 
 
-def get(
+def get[T](
     agent: Dest, fn: CalledBack[Callable[..., T]], *args: Any, timeout: Seconds | None = 5.0
 ) -> T:
     """Return ``fn(state, *args)``.
@@ -249,7 +248,7 @@ def update(
     gen_server.call(agent, request("update", fn, args), timeout)
 
 
-def get_and_update(
+def get_and_update[T](
     agent: Dest,
     fn: CalledBack[Callable[..., tuple[T, Any]]],
     *args: Any,

@@ -244,9 +244,11 @@ def _value_in(asked: PendingResponse, message: Any) -> Any:
 
 
 @overload
-def call(node: str, fn: Async[T], *args: Any, timeout: Within = None, green: bool = False) -> T: ...
+def call[T](
+    node: str, fn: Async[T], *args: Any, timeout: Within = None, green: bool = False
+) -> T: ...
 @overload
-def call(
+def call[T](
     node: str, fn: Callable[..., T], *args: Any, timeout: Within = None, green: bool = False
 ) -> T: ...
 @overload
@@ -302,9 +304,9 @@ def multicast(nodes: list[str], fn: Function, *args: Any, green: bool = False) -
 
 
 @overload
-def send_request(node: str, fn: Async[T], *args: Any, green: bool = False) -> RequestId[T]: ...
+def send_request[T](node: str, fn: Async[T], *args: Any, green: bool = False) -> RequestId[T]: ...
 @overload
-def send_request(
+def send_request[T](
     node: str, fn: Callable[..., T], *args: Any, green: bool = False
 ) -> RequestId[T]: ...
 @overload
@@ -339,7 +341,7 @@ def send_request(
 
 
 @overload
-def receive_response(source: RequestId[T], timeout: Within = None) -> T: ...
+def receive_response[T](source: RequestId[T], timeout: Within = None) -> T: ...
 @overload
 def receive_response(
     source: RequestIds, timeout: Within = None, delete: bool = True
@@ -365,7 +367,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
 
 
 @overload
-def wait_response(
+def wait_response[T](
     source: RequestId[T], timeout: Within = 0.0
 ) -> tuple[Literal["response"], T] | Literal["no_response"]: ...
 @overload
@@ -389,7 +391,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
 
 
 @overload
-def check_response(
+def check_response[T](
     message: Any, source: RequestId[T]
 ) -> tuple[Literal["response"], T] | Literal["no_response"]: ...
 @overload

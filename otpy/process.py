@@ -122,7 +122,7 @@ prompt. ``otpy run`` is not affected.
 """
 
 from collections.abc import Callable
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from otpy.runtime._current import THREAD, current, current_for_blocking, may_wait
 from otpy.runtime._mistakes import name_hint
@@ -175,7 +175,6 @@ from otpy.terms.signals import (
 from otpy.terms.texts import shown
 from otpy.terms.values import CalledBack, Seconds, in_seconds, same
 
-T = TypeVar("T")
 Dest = Pid | Ref | str | type | Global | Via | At
 Sent = Literal["ok", "nosuspend", "noconnect"]
 AliasMode = Literal["explicit_unalias", "reply", "demonitor", "reply_demonitor"]
@@ -383,7 +382,7 @@ def make_ref() -> Ref:
 
 
 @overload
-def send(dest: Dest, message: T) -> T: ...
+def send[T](dest: Dest, message: T) -> T: ...
 
 
 @overload

@@ -39,7 +39,7 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, TypedDict, get_args
 
 from msgspec.structs import replace
 
@@ -122,7 +122,6 @@ from otpy.terms.values import Seconds, in_seconds, is_hashable
 
 # The flags and child specifications of a supervisor.
 
-F = TypeVar("F")
 EXIT_TIMEOUT = 1.0  # seconds to wait for the exit signal of a child that has just ended
 STRATEGIES: tuple[str, ...] = get_args(Strategy)
 AUTO: tuple[str, ...] = get_args(AutoShutdown)
@@ -197,7 +196,7 @@ def _check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
         )
 
 
-def _flags_of(module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
+def _flags_of[F](module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
     """Return the flags from ``init`` of a supervisor's class; without a class, ``given`` itself.
 
     If ``init`` returns ``Ignore``, so does this function. For any other value it returns ``Stop``

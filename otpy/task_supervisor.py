@@ -46,7 +46,6 @@ from otpy.terms.values import (
 )
 
 A = TypeVar("A")
-T = TypeVar("T")
 Name = str | type | Global | Via | None
 Shutdown = Seconds | Literal["brutal_kill", "infinity"]
 Restart = Literal["permanent", "transient", "temporary"]
@@ -175,7 +174,7 @@ def _start(supervisor: Dest, child: ChildSpec, remedy: str = FULL) -> Pid:
     return pid
 
 
-def _async(
+def _async[T](
     what: str,
     supervisor: Dest,
     fn: Callable[..., T],
@@ -191,7 +190,7 @@ def _async(
 
 
 @overload
-def async_(
+def async_[T](
     supervisor: Dest,
     fn: Callable[..., Coroutine[Any, Any, T]],
     *args: Any,
@@ -201,7 +200,7 @@ def async_(
     max_memory: int | None = ...,
 ) -> Task[T]: ...
 @overload
-def async_(
+def async_[T](
     supervisor: Dest,
     fn: Callable[..., T],
     *args: Any,
@@ -233,7 +232,7 @@ def async_(
 
 
 @overload
-def async_nolink(
+def async_nolink[T](
     supervisor: Dest,
     fn: Callable[..., Coroutine[Any, Any, T]],
     *args: Any,
@@ -243,7 +242,7 @@ def async_nolink(
     max_memory: int | None = ...,
 ) -> Task[T]: ...
 @overload
-def async_nolink(
+def async_nolink[T](
     supervisor: Dest,
     fn: Callable[..., T],
     *args: Any,
@@ -311,7 +310,7 @@ def start_child(
     return _start(supervisor, child)
 
 
-def _stream(
+def _stream[A, T](
     what: str,
     supervisor: Dest,
     enumerable: Iterable[A],
@@ -337,7 +336,7 @@ def _stream(
 
 
 @options_of(task.async_stream)
-def async_stream(
+def async_stream[A, T](
     supervisor: Dest,
     enumerable: Iterated[Iterable[A]],
     fn: CalledBack[Callable[..., T]],
@@ -356,7 +355,7 @@ def async_stream(
 
 
 @options_of(task.async_stream)
-def async_stream_nolink(
+def async_stream_nolink[A, T](
     supervisor: Dest,
     enumerable: Iterated[Iterable[A]],
     fn: CalledBack[Callable[..., T]],

@@ -8,7 +8,7 @@ to a name or another node starts its process at once. Times are in seconds. Of t
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from otpy import process
 from otpy.behaviours._requests import waits_as
@@ -28,8 +28,6 @@ from otpy.terms.names import At, Global, Via, check_via, local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import CalledForEffect, Seconds, in_seconds
-
-T = TypeVar("T")
 
 sleep = waits_as("timer", process.sleep)
 
@@ -156,7 +154,7 @@ def cancel(tref: TRef) -> None:
         process.exit(tref.pid, "kill")
 
 
-def tc(fn: Callable[..., T], *args: Any) -> tuple[float, T]:
+def tc[T](fn: Callable[..., T], *args: Any) -> tuple[float, T]:
     """Return ``(seconds, value)``: the duration and value of ``fn(*args)``. ``timer:tc/1,2,3``.
 
     An exception of ``fn`` is not caught.

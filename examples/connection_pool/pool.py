@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol
 
 from otpy import (
     Down,
@@ -43,7 +43,6 @@ from otpy import (
     supervisor,
 )
 
-R = TypeVar("R")
 Phase = Literal["opening", "open", "closing"]
 
 
@@ -244,7 +243,7 @@ def connection(pool: str, timeout: float | None = 5.0) -> Generator[Pid]:
         gen_server.cast(pool, Pool.check_in(ticket, whole))
 
 
-def run(connection: Pid, function: Callable[[Any], R], timeout: float | None = 5.0) -> R:
+def run[R](connection: Pid, function: Callable[[Any], R], timeout: float | None = 5.0) -> R:
     """The result of ``function(connection)``, called in the connection's process.
 
     What it raises ends the connection: ``CallExit`` with a ``Crash``. Raises ``CallTimeout``.

@@ -3,6 +3,9 @@
 A small language model turns each text into a vector. Similar meanings have similar vectors.
 """
 
+# The types of huggingface_hub and onnxruntime are incomplete.
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
+
 import csv
 from collections.abc import Sequence
 from pathlib import Path

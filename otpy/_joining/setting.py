@@ -9,7 +9,7 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import PurePath
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
@@ -33,7 +33,6 @@ from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address
 
-Options = TypeVar("Options", bound=MeshOptions)
 Kind = Literal["none", "sqlite", "postgres", "mysql"]
 TABLES = {"postgres": PostgresTable, "mysql": MySQLTable}
 SETTING = "OTPY_CLUSTER or cluster="
@@ -122,7 +121,9 @@ def check_has_cookie(options: MeshOptions) -> None:
 
 
 @contextmanager
-def applied(name: str, options: Options, seconds: float) -> Generator[tuple[str, Options]]:
+def applied[Options: MeshOptions](
+    name: str, options: Options, seconds: float
+) -> Generator[tuple[str, Options]]:
     """Yield the node's name and options. This implements ``distribution.start.joining``."""
     check_setting(options)
     _check_rest(name, options)
@@ -201,7 +202,7 @@ def _own_address(table: NodeTable, until: float) -> str:
     return LOOPBACK
 
 
-def _on_this_machine(options: Options, cluster: str) -> Options:
+def _on_this_machine[Options: MeshOptions](options: Options, cluster: str) -> Options:
     """Return options that limit discovery to this machine's nodes with the same cluster name."""
     if not cluster or options.discovery is not None:
         return options

@@ -8,7 +8,7 @@ database's clock is read. A later format may add columns with defaults. A later 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from threading import Event
-from typing import Any, LiteralString, TypeVar
+from typing import Any, LiteralString
 
 from msgspec.structs import asdict
 
@@ -21,7 +21,6 @@ from otpy.distribution._listing import STOP_ASKED, NoDatabase
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 
-T = TypeVar("T")
 LOG = logger("otpy.discovery")
 TIMEOUT = 5.0  # seconds that one request to the database may take
 RETRY_PAUSE = 0.5  # seconds between a starting node's attempts to use the database
@@ -51,7 +50,7 @@ def is_stopped_within(seconds: float) -> bool:
     return (STOP_ASKED.get() or Event()).wait(seconds)
 
 
-def patiently(work: Callable[[], T], until: float) -> T:
+def patiently[T](work: Callable[[], T], until: float) -> T:
     """Call ``work``, and retry while the database is unavailable. Raises ``NodeError``."""
     is_logged = False
     while True:

@@ -153,6 +153,6 @@ class Changing(Generic[A]):
             raise StoreRefused(f"{SOURCE} returned a bad one: {bad}") from None
 
 
-def checked_address(url: object, parse: Callable[[Any], A]) -> A | Changing[A]:
+def checked_address[A](url: object, parse: Callable[[Any], A]) -> A | Changing[A]:
     """Return what a ``Dialer`` takes. This calls no function. Raises ``BadArgument``."""
     return Changing(url, parse) if is_function(url) else parse(plain_url(url))

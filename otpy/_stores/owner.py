@@ -9,12 +9,11 @@ import socket
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy.runtime import resources
 from otpy.runtime._current import current, why_no_threads
 
-T = TypeVar("T")
 _STATE: ContextVar[dict[Any, Any] | None] = ContextVar("otpy_store_state", default=None)
 
 
@@ -31,7 +30,7 @@ def without_node(state: dict[Any, Any]) -> Generator[None]:
         _STATE.reset(token)
 
 
-def shared_state(kind: type[T]) -> T:
+def shared_state[T](kind: type[T]) -> T:
     """Return the object of this class that the owner's connections share."""
     if (state := _STATE.get()) is not None:
         found: T = state.setdefault(kind, kind())

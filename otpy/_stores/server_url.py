@@ -5,7 +5,7 @@ import ssl
 from collections.abc import Callable, Collection, Generator, Iterable
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Literal, TypeVar
+from typing import Literal
 from urllib.parse import unquote
 
 from otpy._stores.credentials import TlsFiles
@@ -16,7 +16,6 @@ from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.secrets import HIDDEN, without
 from otpy.terms.texts import shown_address
 
-T = TypeVar("T")
 Verification = Literal["identity", "authority", "none"]
 
 URL = r"(?s)(?P<scheme>[\w+.-]+)://(?P<authority>[^/?]*)(?P<path>[^?]*)(?:\?(?P<query>.*))?"
@@ -124,7 +123,9 @@ def _host(text: str, default_port: int) -> Host:
     return name or "localhost", int(port or default_port)
 
 
-def parsed(url: object, parse: Callable[[str], T], example: str, tidy: Callable[[str], str]) -> T:
+def parsed[T](
+    url: object, parse: Callable[[str], T], example: str, tidy: Callable[[str], str]
+) -> T:
     """Return ``parse(tidy(url))``. Raises ``BadArgument``, which does not show the password."""
     if not isinstance(url, str):
         raise BadArgument(f"{shown_address(url)}: expected a str such as {example}")

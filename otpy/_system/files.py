@@ -8,9 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 
-T = TypeVar("T")
 BINARY: int = getattr(os, "O_BINARY", 0)  # without this flag Windows changes the ends of lines
 SQLITE_WITHOUT_LOCKS = "win32-none" if sys.platform == "win32" else "unix-none"  # a ``vfs``
 BUSY_ATTEMPTS = 50 if sys.platform == "win32" else 0
@@ -20,7 +19,7 @@ BUSY_PAUSE = 0.01  # seconds
 DISK_ERRORS = (errno.EIO, errno.ENOSPC)
 
 
-def when_free(operation: Callable[[], T]) -> T:
+def when_free[T](operation: Callable[[], T]) -> T:
     """Call a function that needs a file which another program may have open for a moment.
 
     Windows neither renames nor deletes a file while a node or a virus scanner reads it, and does

@@ -10,13 +10,12 @@ freezegun is never imported here. If the program has not imported it, these func
 
 import sys
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 # Relies on internals of freezegun: the names that this file reads from ``freezegun.api``, and that
 # it searches a module with ``dir()``. If that changes, frozen dates cannot be sent, or timeouts
 # stand still during a freeze. Check with tests/across/other_tools/test_freezegun.py.
 
-T = TypeVar("T")
 
 _CLASSES = {"FakeDate": "real_date", "FakeDatetime": "real_datetime"}
 _CLOCKS = {"fake_monotonic": "real_monotonic", "fake_time": "real_time"}
@@ -31,7 +30,7 @@ def _names() -> dict[str, Any]:
     return getattr(sys.modules.get("freezegun.api"), "__dict__", {})
 
 
-def original(value: T) -> T:
+def original[T](value: T) -> T:
     """Return the class or clock that ``value`` replaces, or ``value`` if it is no replacement."""
     if names := _names():
         for fake, real in (_CLASSES | _CLOCKS).items():

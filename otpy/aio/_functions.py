@@ -7,7 +7,7 @@ double the cost of a ``receive``.
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, NoReturn, ParamSpec, TypeVar, overload
+from typing import Any, NoReturn, overload
 
 from otpy import gen_server, gen_statem, task
 from otpy._system.clocks import LONGEST_WAIT
@@ -36,14 +36,9 @@ from otpy.terms.handover import Failure, Proof
 from otpy.terms.pid import Pid
 from otpy.terms.values import Seconds, in_seconds, type_of
 
-P = ParamSpec("P")
-S = TypeVar("S")
-D = TypeVar("D")
-T = TypeVar("T")
-
 
 @overload
-async def call(
+async def call[T](
     server: Dest,
     request: Request[T],
     timeout: Seconds | None = 5.0,
@@ -127,7 +122,7 @@ async def call(
 
 
 @overload
-async def multi_call(
+async def multi_call[T](
     name: str | type,
     request: Request[T],
     nodes: list[str] | None = None,
@@ -189,7 +184,7 @@ async def receive(
         waited = True
 
 
-async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+async def sending[**P, T](fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Call a function that sends a message, and wait if the receiver has no room.
 
     In a coroutine, a plain send raises ``Busy`` if the receiver's mailbox is full, or if too much
@@ -208,7 +203,7 @@ async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T
 
 
 @overload
-async def call_statem(
+async def call_statem[T](
     server: Dest,
     request: Request[T],
     timeout: Seconds | None = None,
@@ -245,7 +240,7 @@ async def call_statem(
 
 
 @overload
-def async_(
+def async_[T](
     fn: Callable[..., Coroutine[Any, Any, T]],
     *args: Any,
     green: bool = ...,
@@ -254,7 +249,7 @@ def async_(
     node: Node | None = ...,
 ) -> Task[T]: ...
 @overload
-def async_(
+def async_[T](
     fn: Callable[..., T],
     *args: Any,
     green: bool = ...,
@@ -276,7 +271,7 @@ def async_(
     return task.async_(fn, *args, green=green, isolated=isolated, max_memory=max_memory)
 
 
-def completed(result: T, *, node: Node | None = None) -> Task[T]:
+def completed[T](result: T, *, node: Node | None = None) -> Task[T]:
     """Return a task that has this result and no process."""
     persistent_process(node)
     return task.completed(result)
@@ -323,7 +318,7 @@ async def enter_loop(
     me.raise_dead()
 
 
-async def enter_statem_loop(
+async def enter_statem_loop[S, D](
     module: type[GenStatem[S, D]], state: S, data: D, *, name: Any = None, actions: Actions = ()
 ) -> NoReturn:
     """Do as ``gen_statem.enter_loop``, in a process whose body is a coroutine."""

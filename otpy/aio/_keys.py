@@ -1,7 +1,7 @@
 """``aio.horde.call``. Its first attempt avoids the costly greenlet of ``run_sync``."""
 
 from contextlib import suppress
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from otpy.aio import _functions
 from otpy.aio._run import own_process, process
@@ -28,11 +28,9 @@ from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
 from otpy.terms.errors import CallExit
 
-R = TypeVar("R")
-
 
 @overload
-async def call(
+async def call[R](
     horde: Name,
     child: KeyedChild,
     request: Request[R],

@@ -10,7 +10,7 @@ import inspect
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from functools import partial, wraps
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from otpy.runtime._current import TASK_PROCESS, check_thread, current_in_task, running_loop
 from otpy.runtime._default import check_node, surrounding_node
@@ -29,10 +29,6 @@ from otpy.runtime.tasks import (
 from otpy.terms._advice import NO_ASYNCIO
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
-
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 # The process of a task.
 
@@ -202,7 +198,7 @@ def _with_node(signature: inspect.Signature) -> inspect.Signature:
     return signature.replace(parameters=sorted([*parameters, node], key=lambda one: one.kind))
 
 
-def offloaded(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
+def offloaded[**P, R](fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
     """Make a coroutine function of ``fn``, which runs on a pool thread, as a process of its own.
 
     It is for functions that call a user's function, because that may block its thread.
@@ -215,7 +211,7 @@ def offloaded(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
     return awaitable
 
 
-def on_thread(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
+def on_thread[**P, R](fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
     """Make a coroutine function of ``fn``, which runs on a thread without a process.
 
     It is for functions that start or stop a node, because processes need a node that runs.
@@ -228,7 +224,7 @@ def on_thread(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
     return awaitable
 
 
-async def blocking(fn: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+async def blocking[**P, R](fn: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
     """Run a blocking function on a pool thread, as a process of its own.
 
     In ``fn`` the functions of otpy are called without ``await aio.``, as in any thread.

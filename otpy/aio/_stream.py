@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from functools import wraps
 from types import TracebackType
-from typing import Any, ParamSpec, Self, Unpack
+from typing import Any, Self, Unpack
 
 from otpy import task
 from otpy.aio._run import own_process, persistent_process
@@ -12,8 +12,6 @@ from otpy.runtime.arguments import options_of
 from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
 from otpy.task._stream import Stream, StreamOptions
-
-P = ParamSpec("P")
 
 
 class AsyncStream:
@@ -70,7 +68,7 @@ def async_stream(
     return AsyncStream(task.async_stream(enumerable, fn, *args, **options), node)
 
 
-def streamed(fn: Callable[P, Stream[Any, Any]]) -> Callable[P, AsyncStream]:
+def streamed[**P](fn: Callable[P, Stream[Any, Any]]) -> Callable[P, AsyncStream]:
     """Wrap a function that returns a stream, so that it returns an ``AsyncStream``."""
 
     @wraps(fn)

@@ -35,7 +35,7 @@ class Values(AsyncIterator[R]):
         self._watcher = None
 
 
-def watch(
+def watch[R](
     horde: Name,
     child: KeyedChild,
     request: Request[R],

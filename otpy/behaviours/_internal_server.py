@@ -28,7 +28,6 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
 S = TypeVar("S")
-V = TypeVar("V")
 MAX_NAMED = 3  # children by which a warning describes a supervisor that has no name
 
 
@@ -122,7 +121,7 @@ def as_request(request: Any) -> tuple[Any, ...]:
     return request if request and type(request[0]) is str else ()
 
 
-def safe_get(table: Mapping[Any, V], key: Any) -> V | None:
+def safe_get[V](table: Mapping[Any, V], key: Any) -> V | None:
     """Return the value of a key that any process may have sent; None if it cannot be a key."""
     try:
         return table.get(guarded(key))

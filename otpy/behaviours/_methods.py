@@ -254,7 +254,7 @@ Method = Callable[Concatenate[Any, S, P], T]
 
 
 @overload
-def request(method: Method[S, P, T], /) -> RequestMethod[S, P, T]: ...
+def request[S, **P, T](method: Method[S, P, T], /) -> RequestMethod[S, P, T]: ...
 @overload
 def request(
     *, raises: Expected = (), read_only: bool = False

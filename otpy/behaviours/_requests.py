@@ -35,7 +35,6 @@ Untyped = (
     | Enum | Pid | Ref | type | Callable[..., Any] | None
 )  # fmt: skip
 Within = Seconds | tuple[str, float] | None  # seconds, ("abs", instant), None forever
-F = TypeVar("F", bound=Callable[..., Any])
 Failed = tuple[Literal["error"], tuple[Any, Any]]
 Answer = tuple[Literal["reply"], R] | Failed
 KINDS = (Response,)
@@ -243,7 +242,7 @@ Labelled = tuple[Answer[Any], Any, RequestIds]
 
 
 @overload
-def send_request(server: Dest, request: Request[R]) -> RequestId[R]: ...
+def send_request[R](server: Dest, request: Request[R]) -> RequestId[R]: ...
 @overload
 def send_request(server: Dest, request: Untyped) -> RequestId[Any]: ...
 @overload
@@ -316,7 +315,7 @@ def _goal(me: Process, server: Any) -> Pid | At | None:
 
 
 @overload
-def receive_response(
+def receive_response[R](
     source: RequestId[R], timeout: Within = None
 ) -> Answer[R] | Literal["timeout"]: ...
 @overload
@@ -348,7 +347,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
 
 
 @overload
-def wait_response(
+def wait_response[R](
     source: RequestId[R], timeout: Within = None
 ) -> Answer[R] | Literal["timeout"]: ...
 @overload
@@ -370,7 +369,7 @@ def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> A
 
 
 @overload
-def check_response(message: Any, source: RequestId[R]) -> Answer[R] | Literal["no_reply"]: ...
+def check_response[R](message: Any, source: RequestId[R]) -> Answer[R] | Literal["no_reply"]: ...
 @overload
 def check_response(
     message: Any, source: RequestIds, delete: bool = True
@@ -389,7 +388,7 @@ def check_response(message: Any, source: Any, delete: bool = True) -> Any:
     return result_of(asked, message) if asked.is_answer(message) else "no_reply"
 
 
-def waits_as(module: str, function: F) -> F:
+def waits_as[F: Callable[..., Any]](module: str, function: F) -> F:
     """Wrap a function for another module, so that ``WouldBlockLoop`` names that module."""
     what = f"{module}.{function.__name__}"
 

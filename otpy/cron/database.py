@@ -203,7 +203,7 @@ def stored_format(made: Transaction) -> int:
 # Statements about many rows. Each has ``{}`` in the place of a list.
 
 
-def chunks(items: Sequence[T], size: int = MAX_VALUES) -> list[Sequence[T]]:
+def chunks[T](items: Sequence[T], size: int = MAX_VALUES) -> list[Sequence[T]]:
     """Return the items in parts of at most ``size``."""
     return [items[at : at + size] for at in range(0, len(items), size)]
 

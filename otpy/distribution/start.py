@@ -7,7 +7,7 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 from threading import Thread
-from typing import Annotated, Any, Self, TypeVar, get_args
+from typing import Annotated, Any, Self, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -40,7 +40,6 @@ from otpy.terms.values import Seconds, in_seconds
 
 MAX_TICK = 3600.0  # seconds
 DATABASE_TIME = 30.0  # seconds that a starting node waits for the database of ``cluster=``
-_Options = TypeVar("_Options", bound="MeshOptions")
 
 
 class OtherNodes:
@@ -172,9 +171,9 @@ def start_mesh(
     return open_mesh(node, options.checked(node.name))
 
 
-def joining(
-    name: str, options: _Options, seconds: float = DATABASE_TIME
-) -> AbstractContextManager[tuple[str, _Options]]:
+def joining[Options: "MeshOptions"](
+    name: str, options: Options, seconds: float = DATABASE_TIME
+) -> AbstractContextManager[tuple[str, Options]]:
     """Return a context manager that yields the name and options with ``cluster=`` applied.
 
     The node waits up to ``seconds`` for the database. If the block raises, the database connection
@@ -183,7 +182,7 @@ def joining(
     if options.cluster is None:
         return nullcontext((name, options))
     setting = import_module("otpy._joining.setting")
-    applied: AbstractContextManager[tuple[str, _Options]] = setting.applied(name, options, seconds)
+    applied: AbstractContextManager[tuple[str, Options]] = setting.applied(name, options, seconds)
     return applied
 
 

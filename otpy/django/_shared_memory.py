@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import OperationalError
 from django.db.backends.signals import connection_created
@@ -17,8 +17,6 @@ from otpy.django._settings import is_testing
 from otpy.horde._storage.sql import TIMEOUT, Change, UserRows
 from otpy.horde._storage.sqlite import Memory
 from otpy.terms.errors import StoreError
-
-T = TypeVar("T")
 
 
 class SharedMemory(Memory):
@@ -45,7 +43,7 @@ def _waiting(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> A
     return run() if many else _when_unlocked(run)
 
 
-def _when_unlocked(attempt: Callable[[], T]) -> T:
+def _when_unlocked[T](attempt: Callable[[], T]) -> T:
     """Call ``attempt``, and retry it while another connection holds a lock.
 
     SQLite itself waits for a lock only if the database is a file.

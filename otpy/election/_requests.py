@@ -13,7 +13,7 @@ requester's thread may run on, but it calls no further method of the store.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy import process
 from otpy.election._machine import FOREVER
@@ -30,7 +30,6 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown, text_of
 
-T = TypeVar("T")
 LOG = logger("otpy.election")
 LOOKUP_GRACE = 1.0  # seconds for which ``ask_once`` waits for a store that ignores its timeout
 LONGEST_LOOKUP = 86_400.0  # seconds; sockets take no infinite timeout
@@ -148,7 +147,7 @@ def look_up(election: StoreElection, timeout: float) -> Holder | None:
     return ask_once(election, _holder, min(timeout, LONGEST_LOOKUP))
 
 
-def ask_once(election: StoreElection, use: Callable[[Any, float], T], timeout: float) -> T:
+def ask_once[T](election: StoreElection, use: Callable[[Any, float], T], timeout: float) -> T:
     """Return ``use(store, timeout)``, and leave no connection open. Raises ``StoreError``."""
     me = current()
     candidate, now = pid_to_stored(me.pid), me.node.clock.boottime

@@ -81,7 +81,7 @@ A text such as ``ets:lookup/2`` in this module names the function's counterpart 
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 from otpy.ets._machine import Key, NoRows, OrderedRows, Row
 from otpy.ets._server import (
@@ -109,7 +109,6 @@ from otpy.terms.patterns import ANY, PLAIN, Clause, Var, clauses, narrowed, row_
 from otpy.terms.texts import shown
 from otpy.terms.values import UNSET, CalledBack, Pattern, is_list, is_tuple, is_whole
 
-T = TypeVar("T")
 AnyTable = Table | Name
 Type = Literal["set", "ordered_set", "bag", "duplicate_bag"]
 Access = Literal["public", "protected", "private"]
@@ -712,7 +711,7 @@ def tab2list(table: AnyTable) -> list[Row]:
         return found.data.all()
 
 
-def foldl(fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T:
+def foldl[T](fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T:
     """Fold all rows into one value with ``fn(row, result)``: ``ets:foldl/3``.
 
     ``result`` is ``first`` for the first row, and then what the previous call returned.
@@ -724,7 +723,7 @@ def foldl(fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T
     return result
 
 
-def foldr(fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T:
+def foldr[T](fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T:
     """Fold like ``foldl``, in an ordered table from the last key to the first: ``ets:foldr/3``."""
     check_function("ets.foldr", fn)
     found = readable(table, "foldr")

@@ -162,7 +162,6 @@ from otpy.terms.values import Seconds, in_seconds
 
 S = TypeVar("S")
 D = TypeVar("D")
-R = TypeVar("R")
 Mode = Literal["handle_event_function", "state_functions"]
 MODES: tuple[str, ...] = get_args(Mode)
 InitResult = Ok[S, D] | Ignore | Stop[Any]
@@ -376,7 +375,7 @@ def _start(
     return start_and_wait(me, how, StatemLoop, module, arg, name, timeout, limit)
 
 
-def enter_loop(
+def enter_loop[S, D](
     module: type[GenStatem[S, D]], state: S, data: D, *, name: Any = None, actions: Actions = ()
 ) -> NoReturn:
     """Turn the current process into a machine of that class: ``gen_statem:enter_loop/4-6``.
@@ -410,7 +409,7 @@ def _check_module(module: object) -> None:
 
 
 @overload
-def call(
+def call[R](
     server: Dest, request: Request[R], timeout: Seconds | None = None, wait: bool = False
 ) -> R: ...
 @overload

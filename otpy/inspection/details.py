@@ -5,7 +5,7 @@ Other parts of otpy add their own fields through ``Subjects.details``.
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy import process, sys
 from otpy._system.gil import IS_FREE_THREADED, is_gil_requested
@@ -26,7 +26,6 @@ from otpy.terms.plain import name_text, pid_text, plain, reason_text, sendable
 from otpy.terms.reasons import KILL, SHUTDOWN
 from otpy.terms.texts import shown
 
-T = TypeVar("T")
 MAX_MESSAGES = 10_000  # messages of a queue that are counted by their kind
 MAX_LINKS = 50
 MAX_TEXT = 4_000  # characters of a state
@@ -96,7 +95,7 @@ def _gil(proc: Process) -> str | None:
     return "on_by_request" if is_gil_requested() else "on_by_import"
 
 
-def _first(found: Iterable[T]) -> list[T]:
+def _first[T](found: Iterable[T]) -> list[T]:
     """Return the first ``MAX_LINKS`` of them, from a copy: other threads change the original."""
     return list(found)[:MAX_LINKS]
 

@@ -5,7 +5,7 @@ Other threads change the records meanwhile, so the values of a row may be of dif
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from types import FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy import process
 from otpy.behaviours._loop import BehaviourLoop, callback_for
@@ -30,7 +30,6 @@ from otpy.terms.texts import shown
 # If that changes, an inspection lacks the message that is being handled. Check with
 # tests/inspection/test_processes.py.
 
-T = TypeVar("T")
 KindOf = Callable[[Process], Any]  # returns the class or function to display for a process
 READ_PAUSE = 0.0005  # seconds to pause between two batches of reads, so that other threads can run
 MAX_TEXT = 60  # characters of a message that is no object of a class
@@ -48,7 +47,7 @@ def living(node: Node) -> list[Process]:
     return procs
 
 
-def in_parts(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+def in_parts[T](items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     """Yield the items in parts of ``size``, and let other threads run between two parts."""
     for first in range(0, len(items), size):
         if first:

@@ -32,7 +32,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from prometheus_client import REGISTRY, CollectorRegistry
 from prometheus_client import Metric as Family
@@ -60,11 +60,10 @@ from otpy.terms.errors import BadArgument
 
 ALERTS = Path(__file__).with_name("alerts.yml")
 _NESTED = ContextVar("otpy_metrics_nested", default=False)
-T = TypeVar("T")
 Answer = Callable[[Any, Any, Any], Awaitable[None]]
 
 
-def _on_thread(work: Callable[[], T]) -> T:
+def _on_thread[T](work: Callable[[], T]) -> T:
     """Return the result of a function that waits; on a thread of its own if this one must not."""
     if may_wait() and not shares_thread():
         return work()

@@ -8,13 +8,12 @@ import asyncio
 import json
 import signal
 from collections.abc import AsyncIterator, Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from starlette.responses import StreamingResponse
 
 from otpy.observer.headers import SAFE
 
-T = TypeVar("T")
 POLL_INTERVAL = 0.2  # seconds between two polls of the server
 RECONNECT_MILLISECONDS = 2_000  # milliseconds after which a browser connects again
 
@@ -29,7 +28,7 @@ def server_stops() -> bool:
     return any(getattr(getattr(one, "__self__", None), "should_exit", False) for one in handlers)
 
 
-async def unless_stopped(waited: Awaitable[T]) -> T:
+async def unless_stopped[T](waited: Awaitable[T]) -> T:
     """Wait for something; raise ``Stopping`` if the server stops meanwhile."""
     future = asyncio.ensure_future(waited)
     try:

@@ -7,12 +7,9 @@ for a node that does not answer.
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def begin(function: Callable[[], T]) -> "Future[T]":
+def begin[T](function: Callable[[], T]) -> "Future[T]":
     """Start a function, and return the future of its result."""
     future: Future[T] = Future()
 

@@ -88,7 +88,7 @@ The remaining rules matter less often:
 
 from collections.abc import Callable, Coroutine, Iterable
 from types import ModuleType
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from otpy import gen_server, process
 from otpy._system.forks import require_fork
@@ -101,7 +101,6 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 from otpy.terms.values import ByName, Seconds, all_in_seconds, in_seconds
 
-T = TypeVar("T")
 BOOT_TIMEOUT = 60.0  # seconds for the start of a peer, with its imports
 SHUTDOWN_TIMEOUT = 5.0  # seconds for its node to stop
 
@@ -185,14 +184,14 @@ def _plan(
 
 
 @overload
-def call(
+def call[T](
     peer: process.Dest,
     fn: Callable[..., Coroutine[Any, Any, T]],
     *args: Any,
     timeout: Seconds | None = 5.0,
 ) -> T: ...
 @overload
-def call(
+def call[T](
     peer: process.Dest, fn: Callable[..., T], *args: Any, timeout: Seconds | None = 5.0
 ) -> T: ...
 def call(

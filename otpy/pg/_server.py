@@ -8,7 +8,7 @@ monitors itself, so that it need not wait for an answer and can do so in a corou
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from otpy import process
@@ -47,7 +47,6 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import is_hashable, is_tuple
 
-T = TypeVar("T")
 LOG = logger("otpy.pg")
 LONGEST_NAME = 64 * 1024  # bytes of a group's name, which is part of every message about the group
 
@@ -178,7 +177,7 @@ def local_groups(node: Node, scope: Scope) -> list[Key]:
     )
 
 
-def begin_monitor(scope: Scope, begin: Callable[[Ref, Pid], T]) -> tuple[Ref, T]:
+def begin_monitor[T](scope: Scope, begin: Callable[[Ref, Pid], T]) -> tuple[Ref, T]:
     """Let the current process monitor groups of a scope; ``begin`` returns their members."""
     me, ref = current(), process.alias()
     with scope.lock:

@@ -19,12 +19,11 @@ import threading
 from collections.abc import Callable
 from functools import partial, wraps
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from otpy._system.gil import IS_FREE_THREADED
 from otpy.runtime._current import THREAD
 
-F = TypeVar("F", bound=Callable[..., Any])
 # This depends on the build, so it stays true if an import turns the GIL back on.
 LOCKS_SPIN = IS_FREE_THREADED
 
@@ -86,7 +85,7 @@ class Wakeup:
             pass  # another thread has woken it already
 
 
-def wakes_after_unlocking(deliver: F) -> F:
+def wakes_after_unlocking[F: Callable[..., Any]](deliver: F) -> F:
     """Make a function that locks the process ``THREAD.at`` wake it only after unlocking it.
 
     A woken thread often takes the core of the thread that woke it, and first needs its own lock. If

@@ -10,13 +10,11 @@ import os
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.runtime.process_state import LoopInterface
-
-T = TypeVar("T")
 
 
 class Framework(Protocol):
@@ -80,7 +78,7 @@ def has_django_settings() -> bool:
     return "DJANGO_SETTINGS_MODULE" in os.environ or getattr(settings, "configured", False)
 
 
-def closing(node: "Node", work: Callable[[], T]) -> T:
+def closing[T](node: "Node", work: Callable[[], T]) -> T:
     """Do work on this thread, and then return what the framework has given the thread."""
     framework = JOINED.on(node)
     try:
@@ -90,13 +88,13 @@ def closing(node: "Node", work: Callable[[], T]) -> T:
             framework.close()
 
 
-def scoped(node: "Node", work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+def scoped[T](node: "Node", work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
     """Return ``work()``, at whose end what the framework has given the coroutine is returned."""
     framework = JOINED.on(node)
     return work() if framework is None else in_scope(framework, work)
 
 
-async def in_scope(framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
+async def in_scope[T](framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
     """Await ``work()`` in a scope of the framework."""
     async with framework.scope():
         return await work()

@@ -101,7 +101,7 @@ class Pool:
             self._jobs.put(None)
 
 
-def blocking(fn: CalledBack[Callable[..., T]], *args: Any, **kwargs: Any) -> T:
+def blocking[T](fn: CalledBack[Callable[..., T]], *args: Any, **kwargs: Any) -> T:
     """Call a blocking function without holding up other green processes, and return its result.
 
     For example, a green server writes ``process.blocking(requests.get, url)``. The function runs on
@@ -126,7 +126,7 @@ def blocking(fn: CalledBack[Callable[..., T]], *args: Any, **kwargs: Any) -> T:
     return offload(me, begin, code=True)
 
 
-def await_coroutine(coro: Coroutine[Any, Any, T]) -> T:
+def await_coroutine[T](coro: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the node's asyncio loop while the current process waits.
 
     Raises ``WouldBlockLoop`` in a coroutine, and then does not touch ``coro``.
@@ -144,7 +144,7 @@ def await_coroutine(coro: Coroutine[Any, Any, T]) -> T:
     return offload(me, begin, code=True)
 
 
-def offload(me: Process, begin: Starter[T], code: bool = False) -> T:
+def offload[T](me: Process, begin: Starter[T], code: bool = False) -> T:
     """Wait, as the current process, for work done elsewhere.
 
     ``begin(done)`` starts the work. When it is done, any thread calls ``done(result)``, where
@@ -180,7 +180,7 @@ def wait_until(
             me.park(REPLY, deadline)
 
 
-def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
+def start_offload[T](me: Process, begin: Starter[T], code: bool = False) -> None:
     """Start work done elsewhere; ``me.reply`` is set when it is done.
 
     The caller must have suspended a pending call of the process, with ``Interrupted``.
@@ -220,7 +220,7 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
         raise
 
 
-def as_own_process(node: "Node", fn: Callable[[], T]) -> Starter[T]:
+def as_own_process[T](node: "Node", fn: Callable[[], T]) -> Starter[T]:
     """Return a starter for ``offload``: a pool thread runs ``fn`` as a process of its own."""
     context = context_for_helper()
 

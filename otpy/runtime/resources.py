@@ -14,7 +14,7 @@ import socket
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import msgspec
 
@@ -54,7 +54,6 @@ if TYPE_CHECKING:
 # has been shut down is closed directly where its owner's end is handled.
 
 CLOSE_LOG = logger("otpy.process")
-T = TypeVar("T")
 LOG = logger("otpy.node")
 FEW_RESOURCES = 16  # resources of a process before closed sockets among them are dropped
 
@@ -449,7 +448,7 @@ def _check_can(close: Callable[[], Any], proc: "Process", what: str) -> None:
         raise BadArgument(f"{what}: {shown(close)} is a coroutine function; expected a function")
 
 
-def own(resource: T, close: CalledBack[Callable[[], Any] | None] = None) -> T:
+def own[T](resource: T, close: CalledBack[Callable[[], Any] | None] = None) -> T:
     """Have otpy close ``resource`` when the current process ends, and return the resource.
 
     ::

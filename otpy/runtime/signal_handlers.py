@@ -14,12 +14,11 @@ from functools import partial
 from itertools import pairwise
 from traceback import walk_tb
 from types import FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy._system.signals import existing
 from otpy.terms.values import is_tuple, type_of
 
-T = TypeVar("T")
 CO_VARARGS = 0x04  # as in ``inspect``, whose import would slow down the start of a node
 # The functions of ``signal`` try to turn each handler into an enum, which takes ten times as long.
 _get_handler: Callable[[int], Any] = vars(_signal)["getsignal"]
@@ -38,7 +37,7 @@ def may_interrupt() -> bool:
     return any(_of_user(number, _get_handler(number)) for number in _SIGNALS)
 
 
-def finish_first(fn: Callable[[], T]) -> T:
+def finish_first[T](fn: Callable[[], T]) -> T:
     """Call ``fn`` on the main thread. Ctrl-C raises only when it has returned."""
     handler = _get_handler(signal.SIGINT)
     if not _is_usual_for_ctrl_c(handler):

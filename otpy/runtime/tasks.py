@@ -9,7 +9,7 @@ import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 import greenlet
 
@@ -58,8 +58,6 @@ if TYPE_CHECKING:
 # failed task silently ends as if the task had succeeded. Check with tests/aio/test_aio_ends.py.
 
 LOG = logger("otpy.process")
-P = ParamSpec("P")
-T = TypeVar("T")
 Work: TypeAlias = "asyncio.Task[Any] | asyncio.TimerHandle"
 AWAITABLE = (asyncio.Future, asyncio.TaskGroup)
 CLEAN_UP = 1.0  # seconds for which a loop that stops waits for the tasks that it has cancelled
@@ -77,7 +75,7 @@ MAX_REUSED_DEPTH = 150
 _loop_of_thread = loop_getter()  # unlike ``running_loop``, it makes no exception for notebooks
 
 
-async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_sync[**P, T](fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Run synchronous code in the current task, which awaits whenever the code waits.
 
     The code runs in a greenlet of its own. When it parks its process, the greenlet hands an
@@ -595,7 +593,7 @@ def awaited_result(value: Any) -> Any:
     return value if code is None or not is_coroutine(value) else _have_awaited(code, value)
 
 
-def _have_awaited(code: SyncCode, awaitable: Awaitable[T]) -> T:
+def _have_awaited[T](code: SyncCode, awaitable: Awaitable[T]) -> T:
     """Let the task that runs this code await something; return or raise the outcome."""
     if code.closed:
         if is_coroutine(awaitable):

@@ -39,7 +39,6 @@ LOG = logger("asyncio")
 SHOWN = ("message", "exception")  # keys of an error's context that the log shows by themselves
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-CoroutineLike = Generator[Any, None, T] | Coroutine[Any, Any, T]
 ExceptionHandler = Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]
 
 
@@ -57,7 +56,7 @@ class NumberedFuture(asyncio.Future[T]):
 class NumberedTask(asyncio.Task[T]):
     """A task whose hash is its number: a ``TaskGroup`` cancels in the same order in every run."""
 
-    def __init__(self, number: int, coro: CoroutineLike[T], **options: Any) -> None:
+    def __init__(self, number: int, coro: Coroutine[Any, Any, T], **options: Any) -> None:
         self.number = number  # first, because asyncio puts a new task into a set
         super().__init__(coro, **options)
         self._log_destroy_pending = False  # a simulation may end with pending tasks
@@ -247,7 +246,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return NumberedFuture(next(self._numbers), loop=self)
 
     def create_task(
-        self, coro: CoroutineLike[T], *, name: object = None, **options: Any
+        self, coro: Coroutine[Any, Any, T], *, name: object = None, **options: Any
     ) -> asyncio.Task[T]:
         """Return a new task of this loop. Its name is ``name``, or contains its number."""
         self._check_open()

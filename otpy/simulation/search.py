@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from shlex import quote
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, cast, get_args
 
 import otpy
 from otpy.global_._lease import LEASE_TIME
@@ -38,7 +38,6 @@ ADDRESS = re.compile(r"\b0x[0-9a-fA-F]+")
 OTPY = str(Path(otpy.__file__).parent)
 # Directories of libraries, whose functions raise for many callers, as ``assertEqual`` does.
 LIBRARIES = tuple(sysconfig.get_path(key) for key in ("stdlib", "platstdlib", "purelib", "platlib"))
-T = TypeVar("T")
 Test = Callable[[ClusterSimulation], object]
 Drawn = list[tuple[float, Fault]]
 HASHES = "PYTHONHASHSEED"
@@ -81,7 +80,7 @@ def _within(file: str, directories: tuple[str, ...]) -> bool:
 # Minimising a failing list: delta debugging (Zeller and Hildebrandt, 2002).
 
 
-def smallest(items: Sequence[T], fails: Callable[[list[T]], bool], tries: int = 500) -> list[T]:
+def smallest[T](items: Sequence[T], fails: Callable[[list[T]], bool], tries: int = 500) -> list[T]:
     """Return a minimal part of ``items``, in order, that still fails.
 
     Without any one of its items, that part does not fail. ``items`` as a whole must fail. ``fails``

@@ -72,7 +72,7 @@ saved task (``horde.start_task``) instead, which runs again if it is interrupted
 
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from otpy import process
 from otpy.behaviours.child_spec import ChildSpec
@@ -103,15 +103,13 @@ from otpy.terms.values import (
     is_whole,
 )
 
-A = TypeVar("A")
-T = TypeVar("T")
 OUTCOMES = (tuple, Down)  # the types of a task's reply and of the message about its end
 OnTimeout = Literal["nothing", "ignore", "kill_task"]
 ON_TIMEOUT = ("nothing", "ignore", "kill_task")
 
 
 @overload
-def async_(
+def async_[T](
     fn: Callable[..., Coroutine[Any, Any, T]],
     *args: Any,
     green: bool = ...,
@@ -119,7 +117,7 @@ def async_(
     max_memory: int | None = ...,
 ) -> Task[T]: ...
 @overload
-def async_(
+def async_[T](
     fn: Callable[..., T],
     *args: Any,
     green: bool = ...,
@@ -188,7 +186,7 @@ def start_link(
     return _task.start("start_link", fn, args, green, limit_options(max_queue, overflow))
 
 
-def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
+def await_[T](task: Task[T], timeout: Seconds | None = 5.0) -> T:
     """Wait for the result of a task, and return it. You can do this only once for each task.
 
     If ``timeout`` passes, the function raises ``CallTimeout``. The task then goes on, but its
@@ -212,7 +210,7 @@ def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     return result
 
 
-def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[T]:
+def await_many[T](tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[T]:
     """Wait for several tasks, and return their results in the order of ``tasks``.
 
     ``timeout`` covers all tasks together. As soon as one task fails, the function raises the error
@@ -244,7 +242,7 @@ def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[
     return [results[number] for number in range(len(given))]
 
 
-def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | None:
+def yield_[T](task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | None:
     """Wait up to ``timeout`` for a task, and return None if it is still running.
 
     After None, you can wait for the same task again. Otherwise the result is ``Done(result)``, or
@@ -263,7 +261,7 @@ def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | N
     return result
 
 
-def yield_many(
+def yield_many[T](
     tasks: Iterable[Task[T]],
     timeout: Seconds | None = 5.0,
     *,
@@ -308,7 +306,7 @@ def yield_many(
     return [(task, results.get(number)) for number, task in enumerate(given)]
 
 
-def shutdown(
+def shutdown[T](
     task: Task[T], timeout: Seconds | Literal["brutal_kill"] | None = 5.0
 ) -> Done[T] | Exited | None:
     """Stop a task without ending the caller, and return the task's outcome if it has one.
@@ -359,7 +357,7 @@ def shutdown(
     return Exited(reason)
 
 
-def ignore(task: Task[T]) -> Done[T] | Exited | None:
+def ignore[T](task: Task[T]) -> Done[T] | Exited | None:
     """Let a task run on by itself: remove the link to it, and drop its future result.
 
     The function does not wait. It returns ``Done(result)`` or ``Exited(reason)`` if the task's
@@ -378,7 +376,7 @@ def ignore(task: Task[T]) -> Done[T] | Exited | None:
     return None
 
 
-def completed(result: T) -> Task[T]:
+def completed[T](result: T) -> Task[T]:
     """Return a ``Task`` that already has this result, without starting a process.
 
     For example, you can pass a cached value to ``task.await_many`` together with real tasks.
@@ -386,7 +384,7 @@ def completed(result: T) -> Task[T]:
     return _task.completed(current(), result)
 
 
-def async_stream(
+def async_stream[A, T](
     enumerable: Iterated[Iterable[A]],
     fn: CalledBack[Callable[..., T]],
     *args: Any,

@@ -5,7 +5,7 @@ releases, so neither the tag nor the fields of a message may change.
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import astuple
@@ -35,15 +35,12 @@ class Unwatch(msgspec.Struct):
     pid: Pid
 
 
-M = TypeVar("M", bound=NodeMessage)
-
-
-def by_tag(kinds: tuple[type[M], ...]) -> dict[Any, Callable[[Any], M]]:
+def by_tag[M: NodeMessage](kinds: tuple[type[M], ...]) -> dict[Any, Callable[[Any], M]]:
     """Return the table of these classes for ``from_tuple``. Call this at a module's top level."""
     return {kind.__struct_config__.tag: converter(kind) for kind in kinds}
 
 
-def from_tuple(message: Any, kinds: dict[Any, Callable[[Any], M]]) -> M | None:
+def from_tuple[M: NodeMessage](message: Any, kinds: dict[Any, Callable[[Any], M]]) -> M | None:
     """Return the message that travelled as this tuple, or None if it fits none of the classes.
 
     Values in fields of the type ``Any`` are neither checked nor copied.

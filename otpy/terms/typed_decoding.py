@@ -7,14 +7,12 @@ when it is imported. The linter refuses the functions that take the type with ea
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
-T = TypeVar("T")
 
-
-def converter(kind: type[T]) -> Callable[[Any], T]:
+def converter[T](kind: type[T]) -> Callable[[Any], T]:
     """Return ``msgspec.convert`` for a class. Call this at the top level of a module."""
     msgspec.msgpack.Decoder(kind)  # analyses the class, and stores the result on it
     return partial(msgspec.convert, type=kind)  # noqa: TID251

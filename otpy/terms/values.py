@@ -86,7 +86,7 @@ class Duration(Protocol):
 Seconds = float | Duration
 
 
-def in_seconds(value: Seconds | T) -> float | T:
+def in_seconds[T](value: Seconds | T) -> float | T:
     """Return a ``timedelta`` or a number from numpy as a plain float or int.
 
     Any other value is returned unchanged, so that the caller can check it with ``is_seconds``.

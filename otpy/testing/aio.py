@@ -6,7 +6,7 @@ but those that start or stop a child are awaited: ``await start_supervised(...)`
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy import aio
 from otpy._system import clocks
@@ -27,8 +27,6 @@ from otpy.testing.assertions import (
     refute_received,
     unexpected,
 )
-
-T = TypeVar("T")
 
 
 async def assert_receive(
@@ -87,7 +85,7 @@ async def catch_exit(awaited: Awaitable[Any]) -> Any:
     return caught.reason
 
 
-async def eventually(
+async def eventually[T](
     probe: Callable[[], Awaitable[T]] | Callable[[], T], timeout: Seconds | None = None
 ) -> T:
     """Return the first true result of ``probe``, which may be async, as ``testing.eventually``."""

@@ -79,7 +79,7 @@ class Probing(Generic[T]):
         raise self._error
 
 
-def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:
+def eventually[T](probe: Callable[[], T], timeout: Seconds | None = None) -> T:
     """Call ``probe`` repeatedly until it returns something true, and return that value.
 
     ::
@@ -101,7 +101,7 @@ def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:
     return probed(probe, timeout)
 
 
-def probed(probe: Callable[[], T], timeout: float) -> T:
+def probed[T](probe: Callable[[], T], timeout: float) -> T:
     """Run ``eventually``, even in a coroutine, where it blocks the event loop."""
     me = current_or_none() if may_wait() else None
     probing: Probing[T] = Probing(timeout, clocks.monotonic if me is None else me.node.clock.now)

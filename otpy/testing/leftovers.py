@@ -3,7 +3,7 @@
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy._system import clocks
 from otpy.application._controller import NAME as APPLICATIONS
@@ -15,7 +15,6 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.reports import first_function
 from otpy.runtime.threads import ThreadProcess
 
-T = TypeVar("T")
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
 POLL_INTERVAL = 0.001  # seconds between two polls of them
 LONGEST_POLL = 0.02  # seconds that one poll counts at most: nothing ends while the machine stalls
@@ -78,7 +77,7 @@ class Processes:
         return not isinstance(proc, ThreadProcess) or not proc.lent
 
 
-def _remaining(find: Callable[[], list[T]]) -> list[T]:
+def _remaining[T](find: Callable[[], list[T]]) -> list[T]:
     """Return what ``find`` still finds after it has had the time to end."""
     left, before = END_TIMEOUT, clocks.monotonic()
     while (found := find()) and left > 0:

@@ -3,9 +3,8 @@
 import logging
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 RECORDS_TIMEOUT = 5.0  # seconds to wait for records that are on their way
 FORMAT = "[%(levelname)s] %(name)s: %(message)s"
 
@@ -113,7 +112,7 @@ def capture_log(level: int = logging.DEBUG, logger: str = "") -> Generator[Log]:
         yield log
 
 
-def with_log(fn: Callable[[], T], level: int = logging.DEBUG, logger: str = "") -> tuple[T, str]:
+def with_log[T](fn: Callable[[], T], level: int = logging.DEBUG, logger: str = "") -> tuple[T, str]:
     """Return the result of ``fn()`` and the text logged meanwhile: ExUnit's ``with_log``."""
     with capture_log(level, logger) as log:
         result = fn()

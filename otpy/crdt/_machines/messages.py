@@ -10,7 +10,7 @@ travel as they are.
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import msgspec
 
@@ -25,7 +25,6 @@ BlockKey = str | int | tuple[bytes] | None  # a tuple has an encoded value
 BlockValue = str | int | float | bool | tuple[bytes] | None
 KEYS = frozenset[type]((str, type(None)))
 VALUES = KEYS | {float, bool}
-T = TypeVar("T")
 INT_LIMIT = 2**63  # greater numbers do not fit into a block
 
 # The messages. ``replicas`` names each replica once; the other fields refer to it by its index.
@@ -91,7 +90,7 @@ def nothing() -> None:
     """Do nothing between two steps."""
 
 
-def in_steps(steps: Generator[None, None, T], between: Callable[[], object] = nothing) -> T:
+def in_steps[T](steps: Generator[None, None, T], between: Callable[[], object] = nothing) -> T:
     """Return the result of work in steps; call ``between`` between them."""
     while True:
         try:

@@ -69,7 +69,7 @@ class LargeMessage(msgspec.Struct, Generic[T], eq=False):
         )
 
 
-def _place(entry: Entry[T]) -> int:
+def _place[T](entry: Entry[T]) -> int:
     return entry.place
 
 

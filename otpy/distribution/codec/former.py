@@ -13,7 +13,6 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_tuple, type_of
 
 T = TypeVar("T", bound=Callable[..., Any])
-V = TypeVar("V")
 
 
 def formerly(
@@ -109,7 +108,7 @@ def formerly(
     return declare
 
 
-def register_type(cls: type[V], dump: Callable[[V], Any], load: Callable[[Any], V]) -> None:
+def register_type[V](cls: type[V], dump: Callable[[V], Any], load: Callable[[Any], V]) -> None:
     """Let the instances of a class be sent and stored. Raises ``BadArgument``.
 
     ``dump`` turns an instance into a value that can be sent, and ``load`` turns that back. Call

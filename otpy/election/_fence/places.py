@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from otpy._stores.address import url_key
 from otpy._stores.postgres import is_lasting, quoted
@@ -18,7 +18,6 @@ from otpy.runtime._ending.term import Term
 from otpy.runtime.node import Node
 from otpy.terms.errors import StoreError
 
-T = TypeVar("T")
 Ask = Callable[[str], Sequence[Any]]  # returns the only row of a query
 # A connection is "blind" if it leads to the database, but its role cannot read the leases.
 # A "namesake" has the database's name, but lacks the table or is on another server.
@@ -93,7 +92,7 @@ def has_started_at(terms: list[Term], place: Place, started: int) -> bool:
     return known == started
 
 
-def in_own_process(node: Node, function: Callable[[], T]) -> T:
+def in_own_process[T](node: Node, function: Callable[[], T]) -> T:
     """Call a function that opens one of otpy's connections, which must belong to a process.
 
     The user's code may be on a thread that is no process, or in a process that has been killed.

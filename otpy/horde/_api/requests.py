@@ -1,7 +1,7 @@
 """A process for each key: ``horde.call``, ``cast``, ``stop`` and ``delete``."""
 
 from contextlib import suppress
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from otpy import gen_server
 from otpy.behaviours._requests import Request, Untyped
@@ -46,14 +46,13 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
 from otpy.terms.values import Seconds, in_seconds
 
-R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
 DELETE_ATTEMPTS = 2  # processes that may crash before a row is removed without one
 Timeout = Seconds | None
 
 
 @overload
-def call(
+def call[R](
     horde: Name,
     child: KeyedChild,
     request: Request[R],

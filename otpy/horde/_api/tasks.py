@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from functools import partial
 from types import MethodType
-from typing import Any, ParamSpec, TypeVar, TypeVarTuple, overload
+from typing import Any, TypeVar, overload
 from uuid import UUID
 
 from otpy import process
@@ -35,15 +35,13 @@ from otpy.terms.plain import sendable
 from otpy.terms.texts import shown
 from otpy.terms.values import CalledForEffect, Seconds, in_seconds, type_of
 
-P = ParamSpec("P")
 R = TypeVar("R")
-Args = TypeVarTuple("Args")
 Then = Callable[[R], Request[Any]] | Callable[[], Request[Any]] | None
 MAX_NAME = 200  # characters of the name under which operators see a task
 
 
 @overload
-def start_task(
+def start_task[*Args, R](
     function: Callable[[*Args], Awaitable[R]],
     *args: *Args,
     after: datetime | Seconds = 0,
@@ -51,7 +49,7 @@ def start_task(
     on_error: Then[Exception] = None,
 ) -> str: ...
 @overload
-def start_task(
+def start_task[*Args, R](
     function: Callable[[*Args], R],
     *args: *Args,
     after: datetime | Seconds = 0,
@@ -207,7 +205,7 @@ def _checked_name(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]
 
 
 @overload
-def tell(
+def tell[R](
     horde: Name,
     child: KeyedChild,
     request: Request[R],
@@ -324,7 +322,7 @@ def task_id() -> str:
     return id_
 
 
-def after_save(
+def after_save[**P](
     function: CalledForEffect[Callable[P, object]], *args: P.args, **keywords: P.kwargs
 ) -> None:
     """Call a function once the changes of the current callback are saved, and not if they are lost.

@@ -8,7 +8,7 @@ Code that otpy has cut short has not returned, so its threads keep the terms for
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._current import running_task
 from otpy.runtime._ending.origins import JOB, JOB_LOAN, LOAN, Loan, current_loan, current_origin
@@ -21,10 +21,10 @@ from otpy.terms.reasons import NORMAL, Crash, is_word
 if TYPE_CHECKING:
     from otpy.runtime._ending.term import Term
 
-T = TypeVar("T")
 
-
-def run_in_terms(terms: list["Term"], function: Callable[..., T], /, *args: Any, **named: Any) -> T:
+def run_in_terms[T](
+    terms: list["Term"], function: Callable[..., T], /, *args: Any, **named: Any
+) -> T:
     """Call a function that works for these terms, whichever thread and context it has."""
     has_returned = is_cut_short = False
     earlier, JOB.loan = JOB.loan, Loan(terms, lambda: is_cut_short or not has_returned)

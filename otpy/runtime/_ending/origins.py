@@ -15,7 +15,7 @@ A term ends its members, but more code than that does a leader's work:
 import threading
 from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from otpy._system.forks import register_at_fork
 from otpy.runtime._current import (
@@ -29,8 +29,6 @@ from otpy.runtime.process_state import Process
 
 if TYPE_CHECKING:
     from otpy.runtime._ending.term import Term
-
-T = TypeVar("T")
 
 
 class Origin(NamedTuple):
@@ -81,7 +79,7 @@ def outwards(term: "Term | None") -> Iterator["Term"]:
         term = term.outer
 
 
-def with_terms(function: Callable[..., T], *args: Any) -> T:
+def with_terms[T](function: Callable[..., T], *args: Any) -> T:
     """Return ``function(terms, *args)`` for the terms of the calling code.
 
     An isolated child replaces this function by a request to its parent. So call it as an attribute

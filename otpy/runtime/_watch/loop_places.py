@@ -92,7 +92,7 @@ def _jumps(code: CodeType) -> list[_Jump]:
                 place = min(at for at in covered if at >= step.argval)
             else:
                 place = step.argval
-            jumps.append(_Jump(step.offset, step.argval, step.positions.lineno, place))
+            jumps.append(_Jump(step.offset, step.argval, step.line_number, place))
         elif step.opname.startswith("POP_JUMP"):
             follows_condition = True
         elif step.opname not in FILLERS:

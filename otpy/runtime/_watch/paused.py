@@ -16,13 +16,11 @@ from functools import cache, partial
 from itertools import accumulate, chain, compress, islice, repeat, takewhile, tee
 from operator import attrgetter, is_
 from types import CoroutineType, FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 # Relies on internals of CPython: on the free-threaded build, ``PyUnstable_GC_VisitObjects`` pauses
 # all other threads, and ``PySys_Audit`` reads its format only if there is an audit hook. If these
 # change, reading a stack crashes or hangs. Check with tests/runtime/test_free_threads.py.
-
-T = TypeVar("T")
 
 
 def stacks_from(tops: Iterable[FrameType]) -> list[list[FrameType]]:
@@ -60,7 +58,7 @@ def _follow(start: Any, names: Iterable[str]) -> Iterator[FrameType]:
     return takewhile(bool, islice(accumulate(names, getattr, initial=start), 1, None))
 
 
-def _read(steps: Iterator[T]) -> list[T]:
+def _read[T](steps: Iterator[T]) -> list[T]:
     """Return the items of an iterator, which must not raise; none if Python has no ``ctypes``."""
     found: list[T] = []
     if (call_in_pause := _pauser()) is not None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -22,7 +22,6 @@ from otpy.runtime.node import Node
 from otpy.terms.errors import StoreRefused
 from otpy.testing.assertions import assert_receive, eventually
 
-T = TypeVar("T")
 Start = Callable[..., Any]
 
 RARELY = "0 0 29 2 *"
@@ -68,7 +67,7 @@ def set_back(database: Database, name: str, hours: float) -> None:
         made.change("UPDATE otpy_cron_entry SET last = ? WHERE name = ?", last, name)
 
 
-def at_once(node: Node, database: Database, count: int, work: Callable[[Ledger], T]) -> list[T]:
+def at_once[T](node: Node, database: Database, count: int, work: Callable[[Ledger], T]) -> list[T]:
     """Return the results of several nodes that use the ledger at the same time."""
     ready = threading.Barrier(count)
 
