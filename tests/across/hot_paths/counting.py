@@ -12,6 +12,7 @@ from otpy.runtime.tasks import TaskProcess
 
 ROUNDS = 5
 STEPS = 20  # operations of a round
+UNCOUNTED = ("<genexpr>", "RLock.__enter__")  # only Python 3.14 needs the second one
 
 
 def prolong_turn():
@@ -56,7 +57,7 @@ class Calls:
             sys.setprofile(None)
         elif event == "call" and (seen := self._seen) is not None:
             code = frame.f_code
-            if code.co_filename.startswith(OTPY) and code.co_name != "<genexpr>":
+            if code.co_filename.startswith(OTPY) and not code.co_qualname.endswith(UNCOUNTED):
                 seen.append(code)
                 prolong_turn()
 
