@@ -145,3 +145,14 @@ def test_each_page_fits_the_names_of_the_nodes(page, webshop):
             if found := page.run(MISFITS.replace("WIDTH", str(width))):
                 misfits[path, width] = found[0]
     assert not misfits, pformat(misfits)
+
+
+def test_a_long_duration_fits_beside_the_last_runs(page, webshop):
+    page.open(webshop.link)
+    page.wait_text(NAMES[2])
+    page.open(f"{webshop.link.partition('?')[0]}cron")
+    page.wait("document.querySelector('.runs') !== null")
+    lengthen = "document.querySelector('.runs').lastChild.textContent = '59 min 59 s';"
+    for width in (*TABLETS, 390):
+        page.look(width)
+        assert page.run(lengthen + MISFITS.replace("WIDTH", str(width))) == []
