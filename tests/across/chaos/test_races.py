@@ -8,6 +8,7 @@ A seed repeats the choices, not the instants: give such a run more time.
 
 import asyncio
 import gc
+import inspect
 import logging
 import os
 import random
@@ -253,7 +254,7 @@ class Races:
 
     def operate(self, dice):
         """Do the operation again and again, each time in a new process."""
-        body = self.body_later if asyncio.iscoroutinefunction(self.operation) else self.body
+        body = self.body_later if inspect.iscoroutinefunction(self.operation) else self.body
         while self.goes_on():
             pid, ref = process.spawn_monitor(body, random.Random(dice.random()))
             try:
