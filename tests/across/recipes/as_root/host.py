@@ -12,7 +12,12 @@ from tests.helpers.waiting import until
 
 BOOT = Path(__file__).with_name("boot.sh")
 REFUSED = 77  # the exit code of that script if the machine refuses one of its steps
-ENVIRONMENT = ["PATH=/usr/sbin:/usr/bin", "HOME=/root", "LANG=C.UTF-8", "SYSTEMD_PAGER="]
+ENVIRONMENT = [
+    "PATH=/usr/local/bin:/usr/sbin:/usr/bin",
+    "HOME=/root",
+    "LANG=C.UTF-8",
+    "SYSTEMD_PAGER=",
+]
 
 
 class Host:

@@ -37,7 +37,9 @@ def set_up(host):
     postgres = yaml.safe_load(COMPOSE)["services"]["db"]["image"]
     assert python == f"python:{PYTHON_VERSION}-slim"
     assert postgres == f"postgres:{host.run('ls /usr/lib/postgresql')}"
-    common = "podman import --quiet --change ENV=PATH=/usr/local/bin:/usr/sbin:/usr/bin"
+    common = (
+        "podman import --quiet --change ENV=PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/python/bin"
+    )
     entry = """--change 'CMD=["postgres.sh"]' --change STOPSIGNAL=SIGINT"""
     host.run(f"{common} /images/python.tar docker.io/library/{python}")
     host.run(f"{common} {entry} /images/postgres.tar docker.io/library/{postgres}")
