@@ -132,7 +132,7 @@ MISTAKES = {
             'with suppress(sqlite3.Error): connection.execute("COMMIT")',
         ),
         "an unreadable extension is ignored": Mistake(
-            SQLITE, "(FileNotFoundError, ValueError)", "(OSError, ValueError)"
+            SQLITE, "FileNotFoundError, ValueError", "OSError, ValueError"
         ),
         "an extension is removed before its successor is there": Mistake(
             SQLITE, "draft.chmod(0o644)", "self._path(token).unlink(missing_ok=True)"
