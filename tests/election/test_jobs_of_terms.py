@@ -110,6 +110,7 @@ def test_a_resignation_keeps_the_term(node, scene, kind):
 
 
 def test_the_deadline_cuts_jobs_off_in_time_to_give_the_lease_back(node, other_node, scene):
+    other_node.orphan_grace = 0.003  # so its timer is the first to fire after the deadline
     stop_with_tree(other_node, scene, "leader", 2.0)
     other_node.wait(LONG)
     assert election.leader(scene.store) is None

@@ -224,9 +224,12 @@ class Term:
 
     @property
     def time_to_leave(self) -> float:
-        """The seconds for which jobs may keep the holder lingering beyond ``orphan_grace``."""
-        stop = self.stop_time() if self.jobs else None
-        return 0.0 if stop is None else max(0.0, stop.end_of(WORK) - self.holder.node.clock.now())
+        """The seconds for which jobs may keep the holder lingering beyond ``orphan_grace``.
+
+        In a stop, ``awaits_jobs`` ends that wait. The holder must not give up first, or the node
+        could stop before the unfinished jobs are reported.
+        """
+        return inf if self.jobs and self.stop_time() is not None else 0.0
 
     # The end.
 
@@ -445,7 +448,8 @@ class _EndOfMembers:
         """Return whether to go on waiting for jobs. Report those whose time is over."""
         term, count = self.term, len(self.term.jobs)
         if count and not (term.was_lost or term.is_lost()):
-            if has_time if term.stop_time() is None else term.time_to_leave > 0:
+            stop = term.stop_time()
+            if has_time if stop is None else self.node.clock.now() < stop.end_of(WORK):
                 return True
             jobs = "1 job" if count == 1 else f"{count} jobs"
             text = (
