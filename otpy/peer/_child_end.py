@@ -141,7 +141,8 @@ class ChildEnd(Conversation, Access):
     def is_available(self) -> bool:
         if self.loan is not None and not super().is_available():
             return False
-        return self.has_server or not self._is_idle  # else its process has ended, or not begun
+        # If it is idle and has no server, its process has ended or has yet to begin.
+        return self.has_server or not self._is_idle
 
     def value(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Any:
         number = next(self._numbers)

@@ -226,8 +226,8 @@ class Term:
     def time_to_leave(self) -> float:
         """The seconds for which jobs may keep the holder lingering beyond ``orphan_grace``.
 
-        In a stop, ``awaits_jobs`` ends that wait. The holder must not give up first, or the node
-        could stop before the unfinished jobs are reported.
+        During a stop this is infinite, because ``awaits_jobs`` enforces the deadline. If the holder
+        gave up first, the node could stop before the unfinished jobs are reported.
         """
         return inf if self.jobs and self.stop_time() is not None else 0.0
 
