@@ -138,7 +138,7 @@ def test_each_single_name_is_in_the_code(page):
     known = words_in("otpy", "examples") | shown | variables | OF_OTHERS
     if page.stem in ABOUT_TESTS:
         known |= words_in("tests")
-    if page.stem == "CHANGELOG":
+    if page.stem in ("CHANGELOG", "upgrading"):
         known |= {*(ROOT / "tests/across/released/removed.txt").read_text().split()}
     names = [found[1] for span in spans(page) if (found := re.match(r"(\w+)(=.*|\(.*)?$", span))]
     assert sorted({name for name in names if name not in known and not name.isdecimal()}) == []

@@ -135,6 +135,7 @@ def test_each_move_leads_from_a_place_that_is_gone_to_one_that_exists() -> None:
 WITHOUT_CAVEATS = {
     *("README", "choosing", "glossary", "how-it-works", "mistakes", "production"),
     *("departures", "porting-reference", "reference", "speed", "stability", "troubleshooting"),
+    "upgrading",
     *("CONTRIBUTING", "architecture", "benchmarks", "internals", "releasing", "tests", "writing"),
 }
 MAX_CAVEATS = 8

@@ -6,7 +6,7 @@ import pytest
 
 from tests.helpers.paths import DOCS, ROOT
 
-GUIDES = sorted(DOCS.rglob("*.md"))
+GUIDES = sorted({*DOCS.rglob("*.md")} - {DOCS / "upgrading.md"})
 # "An older release" alone is allowed, because it usually means one of the user's own program.
 REMARK = re.compile(
     r"\b(?:otpy|versions?|releases?|since|before|until|as in|nodes? of) 0\.[1-9]\b"
