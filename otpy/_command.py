@@ -14,18 +14,18 @@ from contextlib import suppress
 from typing import Any, ClassVar, NamedTuple, NoReturn, Required, TypedDict, Unpack
 
 from otpy import election, process
+from otpy._behaviours import isolation
+from otpy._behaviours._callback_module import ProcessOptions
+from otpy._behaviours.child_spec import ChildSpec, check_keys, of_class
+from otpy._runtime._current import current
+from otpy._runtime._ending.origins import current_terms
+from otpy._runtime.logger import logger
+from otpy._runtime.reports import Reporting, facts, note_crash, unless_debug, with_report
 from otpy._system.forks import require_fork
 from otpy._system.signals import described
-from otpy.behaviours import isolation
-from otpy.behaviours._callback_module import ProcessOptions
-from otpy.behaviours.child_spec import ChildSpec, check_keys, of_class
 from otpy.election._elector import ElectedTerm
 from otpy.election._fence.mark import Mark
 from otpy.election._fence.sweep import session_name
-from otpy.runtime._current import current
-from otpy.runtime._ending.origins import current_terms
-from otpy.runtime.logger import logger
-from otpy.runtime.reports import Reporting, facts, note_crash, unless_debug, with_report
 from otpy.task._process import Task, start
 from otpy.terms.errors import BadArgument, BadChildSpec, NotRegistered, NotSimulated, ProcessExit
 from otpy.terms.pid import Pid

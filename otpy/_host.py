@@ -17,15 +17,15 @@ from dataclasses import dataclass
 from math import inf
 
 from otpy import gen_server, process
+from otpy._behaviours._singleton.claims import Claims, leave
+from otpy._behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, stop_in_time
+from otpy._behaviours._supervision.stop_limits import awaited, in_init, report_late
+from otpy._runtime.logger import Logger, logger
+from otpy._runtime.node import Node
+from otpy._runtime.ports import SystemClock
+from otpy._runtime.reports import shown_process
 from otpy._system import clocks
 from otpy._system.siblings import is_running, siblings
-from otpy.behaviours._singleton.claims import Claims, leave
-from otpy.behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, stop_in_time
-from otpy.behaviours._supervision.stop_limits import awaited, in_init, report_late
-from otpy.runtime.logger import Logger, logger
-from otpy.runtime.node import Node
-from otpy.runtime.ports import SystemClock
-from otpy.runtime.reports import shown_process
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 

@@ -20,23 +20,23 @@ from pykka._envelope import Envelope
 from pykka.messages import _ActorStop
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import CodeChangeRefused
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.behaviours.results import NoReply, Ok, Stop
+from otpy._behaviours._callback_module import CodeChangeRefused
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._behaviours.results import NoReply, Ok, Stop
+from otpy._runtime._current import THREAD, current
+from otpy._runtime._default import default_or_none
+from otpy._runtime._mistakes import warn_once, warning_named
+from otpy._runtime.actor_refs import actor_ref as actor_ref
+from otpy._runtime.actor_refs._actors import StartingRef, SupervisedRef
+from otpy._runtime.actor_refs._futures import fail
+from otpy._runtime.actor_refs._sending import send_to, watch
+from otpy._runtime.delivery import answer_call
+from otpy._runtime.logger import logger
+from otpy._runtime.mailbox import queue_length
+from otpy._runtime.process_state import From, Process
+from otpy._runtime.reports import function_name, reason_of
+from otpy._runtime.signatures import signature
 from otpy.gen_server import GenServer
-from otpy.runtime._current import THREAD, current
-from otpy.runtime._default import default_or_none
-from otpy.runtime._mistakes import warn_once, warning_named
-from otpy.runtime.actor_refs import actor_ref as actor_ref
-from otpy.runtime.actor_refs._actors import StartingRef, SupervisedRef
-from otpy.runtime.actor_refs._futures import fail
-from otpy.runtime.actor_refs._sending import send_to, watch
-from otpy.runtime.delivery import answer_call
-from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import queue_length
-from otpy.runtime.process_state import From, Process
-from otpy.runtime.reports import function_name, reason_of
-from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NORMAL, Crash

@@ -12,23 +12,23 @@ from collections.abc import Callable
 from typing import Any, ClassVar, Unpack
 
 from otpy import gen_server
-from otpy.behaviours._callback_module import (
+from otpy._behaviours._callback_module import (
     FunctionClass,
     ProcessOptions,
     checked_stall_limit,
     name_of,
 )
-from otpy.behaviours._internal_server import refuse
-from otpy.behaviours._published import PublishedFunctions
-from otpy.behaviours.child_spec import ChildSpec, of_class
-from otpy.behaviours.results import NoReply, Ok, Reply, Stop
+from otpy._behaviours._internal_server import refuse
+from otpy._behaviours._published import PublishedFunctions
+from otpy._behaviours.child_spec import ChildSpec, of_class
+from otpy._behaviours.results import NoReply, Ok, Reply, Stop
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_flag, check_function
+from otpy._runtime.limits import Overflow
+from otpy._runtime.logger import logger
+from otpy._runtime.reports import function_name
 from otpy.gen_server import GenServer
 from otpy.process import Dest
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_flag, check_function
-from otpy.runtime.limits import Overflow
-from otpy.runtime.logger import logger
-from otpy.runtime.reports import function_name
 from otpy.terms.atom import Atom
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import Global, Via

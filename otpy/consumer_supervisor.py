@@ -28,12 +28,12 @@ from typing import Any, Literal, NamedTuple, Unpack
 from msgspec.structs import replace
 
 from otpy import dynamic_supervisor, gen_server, process
-from otpy.behaviours._callback_module import ClassOptions, SupervisorClass, name_of
-from otpy.behaviours._internal_server import as_request
-from otpy.behaviours._loop import OwnItem
-from otpy.behaviours._machines.supervision import Dynamic
-from otpy.behaviours._requests import waits_as
-from otpy.behaviours._supervision.children import (
+from otpy._behaviours._callback_module import ClassOptions, SupervisorClass, name_of
+from otpy._behaviours._internal_server import as_request
+from otpy._behaviours._loop import OwnItem
+from otpy._behaviours._machines.supervision import Dynamic
+from otpy._behaviours._requests import waits_as
+from otpy._behaviours._supervision.children import (
     LOG,
     ChildCount,
     ChildInfo,
@@ -41,8 +41,10 @@ from otpy.behaviours._supervision.children import (
     become_supervisor,
     start_result,
 )
-from otpy.behaviours.child_spec import ChildSpec, check_not_elected, child_spec, of_class
-from otpy.behaviours.results import Ignore, NoReply, Reply
+from otpy._behaviours.child_spec import ChildSpec, check_not_elected, child_spec, of_class
+from otpy._behaviours.results import Ignore, NoReply, Reply
+from otpy._runtime._current import current_for_blocking
+from otpy._runtime.arguments import check_flag
 from otpy.dynamic_supervisor import Driver
 from otpy.dynamic_supervisor import init as check_flags
 from otpy.gen_stage import GenStage, ask
@@ -52,8 +54,6 @@ from otpy.gen_stage._options import subscriptions
 from otpy.gen_stage._results import Consumer, Manual
 from otpy.gen_stage._subscriptions import Upstream
 from otpy.process import Dest
-from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_flag
 from otpy.supervisor import _flags_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 from msgspec.structs import replace
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import SupervisorClass, name_of
-from otpy.behaviours._internal_server import InternalServer, as_request, safe_get
-from otpy.behaviours._machines.supervision import (
+from otpy._behaviours._callback_module import SupervisorClass, name_of
+from otpy._behaviours._internal_server import InternalServer, as_request, safe_get
+from otpy._behaviours._machines.supervision import (
     Child,
     Dynamic,
     DynamicStep,
@@ -29,7 +29,7 @@ from otpy.behaviours._machines.supervision import (
     check_intensity,
     wrong_flag,
 )
-from otpy.behaviours._supervision.children import (
+from otpy._behaviours._supervision.children import (
     LOG,
     TRIED_AGAIN,
     ChildCount,
@@ -50,14 +50,14 @@ from otpy.behaviours._supervision.children import (
     start_result,
     stop_children,
 )
-from otpy.behaviours._supervision.dropped_casts import DroppedCasts
-from otpy.behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
-from otpy.behaviours.child_spec import child_spec as checked
-from otpy.behaviours.results import Ignore, Ok, Reply, Stop
+from otpy._behaviours._supervision.dropped_casts import DroppedCasts
+from otpy._behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
+from otpy._behaviours.child_spec import child_spec as checked
+from otpy._behaviours.results import Ignore, Ok, Reply, Stop
+from otpy._runtime._current import current_for_blocking
+from otpy._runtime.arguments import check_flag
 from otpy.process import Dest, monotonic_time
-from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_flag
 from otpy.supervisor import _flags_of
 from otpy.terms.backoff import backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS

@@ -20,7 +20,7 @@ not loaded the function, the reason is ``("undef", text)``.
 from collections.abc import Callable, Coroutine
 from typing import Any, Literal, NoReturn, TypeVar, overload
 
-from otpy.behaviours._requests import (
+from otpy._behaviours._requests import (
     PendingResponse,
     RequestId,
     RequestIds,
@@ -32,13 +32,13 @@ from otpy.behaviours._requests import (
     reqids_size,
     reqids_to_list,
 )
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_function, checked_node, listed
+from otpy._runtime.marks import expects_exit
+from otpy._runtime.process_state import Process, SpawnRequest
+from otpy._runtime.reports import reason_of
+from otpy._runtime.spawning import spawn_request
 from otpy.process import demonitor
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_function, checked_node, listed
-from otpy.runtime.marks import expects_exit
-from otpy.runtime.process_state import Process, SpawnRequest
-from otpy.runtime.reports import reason_of
-from otpy.runtime.spawning import spawn_request
 from otpy.terms.atom import ExternalFun, function_name
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import (

@@ -215,10 +215,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution._machines.dialing import AutoConnect
-from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import checked_node
-from otpy.runtime.nodes import (
+from otpy._distribution._machines.dialing import AutoConnect
+from otpy._runtime._current import current_for_blocking
+from otpy._runtime.arguments import checked_node
+from otpy._runtime.nodes import (
     Which,
     alive,
     connect,
@@ -233,8 +233,8 @@ from otpy.runtime.nodes import (
     spawn_monitor,
     view,
 )
-from otpy.runtime.spawning import spawn_request
-from otpy.runtime.view import View
+from otpy._runtime.spawning import spawn_request
+from otpy._runtime.view import View
 from otpy.terms.defaults import (
     AUTO_CONNECT,
     LEASE_TIME,
@@ -246,9 +246,9 @@ from otpy.terms.defaults import (
 from otpy.terms.values import Seconds, all_in_seconds
 
 if TYPE_CHECKING:
+    from otpy._distribution.memory import Network
+    from otpy._distribution.start import OtherNodes
     from otpy.discovery import Opens, Strategy
-    from otpy.distribution.memory import Network
-    from otpy.distribution.start import OtherNodes
 
 
 def start(
@@ -299,7 +299,7 @@ def start(
     # Skip this check if ``cluster`` is given, because the name may then omit its host.
     if cluster is None:
         checked_node(name)
-    from otpy.cluster import _dynamic
+    from otpy._cluster import _dynamic
 
     _dynamic.start(me, name, _dynamic.options_of(me.node, given))
 
@@ -318,7 +318,7 @@ def stop() -> None:
     ``Node.stop``.
     """
     me = current_for_blocking("node.stop")
-    from otpy.cluster import _dynamic
+    from otpy._cluster import _dynamic
 
     _dynamic.stop(me)
 

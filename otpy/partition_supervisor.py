@@ -16,17 +16,17 @@ from typing import Any, Required, TypedDict, cast
 from msgspec.structs import replace
 
 from otpy import gen_server, process, supervisor
+from otpy._behaviours._callback_module import SupervisorClass
+from otpy._behaviours._internal_server import as_request
+from otpy._behaviours._machines.supervision import Restarts, Strategy
+from otpy._behaviours._supervision.children import ChildCount, ChildInfo, accepted, ask
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, check_not_elected, keywords
+from otpy._behaviours.child_spec import child_spec as checked
+from otpy._behaviours.results import Reply
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.names import where
+from otpy._runtime.process_state import behaviour_of
 from otpy._system.kernel import usable_cpus
-from otpy.behaviours._callback_module import SupervisorClass
-from otpy.behaviours._internal_server import as_request
-from otpy.behaviours._machines.supervision import Restarts, Strategy
-from otpy.behaviours._supervision.children import ChildCount, ChildInfo, accepted, ask
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_not_elected, keywords
-from otpy.behaviours.child_spec import child_spec as checked
-from otpy.behaviours.results import Reply
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.names import where
-from otpy.runtime.process_state import behaviour_of
 from otpy.supervisor import Driver, Flags
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, CallExit

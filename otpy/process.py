@@ -124,10 +124,10 @@ prompt. ``otpy run`` is not affected.
 from collections.abc import Callable
 from typing import Any, Literal, overload
 
-from otpy.runtime._current import THREAD, current, current_for_blocking, may_wait
-from otpy.runtime._mistakes import name_hint
-from otpy.runtime.actor_refs import actor_ref
-from otpy.runtime.arguments import (
+from otpy._runtime._current import THREAD, current, current_for_blocking, may_wait
+from otpy._runtime._mistakes import name_hint
+from otpy._runtime.actor_refs import actor_ref
+from otpy._runtime.arguments import (
     check_flag,
     check_key,
     check_seconds,
@@ -136,18 +136,18 @@ from otpy.runtime.arguments import (
     checked_pid,
     checked_ref,
 )
-from otpy.runtime.delivery import send_from
-from otpy.runtime.limits import Overflow, limit_options, limit_own
-from otpy.runtime.mailbox import queue_length, queued
-from otpy.runtime.marks import expects_exit
-from otpy.runtime.names import register, registered, unregister, where, whereis
-from otpy.runtime.offload import await_coroutine, blocking, offload
-from otpy.runtime.process_state import RECEIVE, SLEEP, Alias, Monitor, Process, timed
-from otpy.runtime.reports import initial_call
-from otpy.runtime.resources import controlling_process, disown, own
-from otpy.runtime.scheduler import GreenProcess
-from otpy.runtime.spawning import spawn, spawn_link, spawn_monitor, spawn_request
-from otpy.runtime.waiting import (
+from otpy._runtime.delivery import send_from
+from otpy._runtime.limits import Overflow, limit_options, limit_own
+from otpy._runtime.mailbox import queue_length, queued
+from otpy._runtime.marks import expects_exit
+from otpy._runtime.names import register, registered, unregister, where, whereis
+from otpy._runtime.offload import await_coroutine, blocking, offload
+from otpy._runtime.process_state import RECEIVE, SLEEP, Alias, Monitor, Process, timed
+from otpy._runtime.reports import initial_call
+from otpy._runtime.resources import controlling_process, disown, own
+from otpy._runtime.scheduler import GreenProcess
+from otpy._runtime.spawning import spawn, spawn_link, spawn_monitor, spawn_request
+from otpy._runtime.waiting import (
     active_monitor,
     check_instant,
     no_message,

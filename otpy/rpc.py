@@ -10,15 +10,15 @@ from collections.abc import Callable
 from typing import Any, Literal
 
 from otpy import erpc, gen_server
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._requests import PendingResponse, RequestId, Within, await_answer, deadline_of
-from otpy.behaviours.results import Ok, Reply
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours._requests import PendingResponse, RequestId, Within, await_answer, deadline_of
+from otpy._behaviours.results import Ok, Reply
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_function, listed
+from otpy._runtime.marks import expects_exit
+from otpy._runtime.reports import reason_of
 from otpy.erpc import KINDS, Function, Outcome, _ask, _outcome, _wait_call, _wait_multicall
 from otpy.process import await_coroutine
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_function, listed
-from otpy.runtime.marks import expects_exit
-from otpy.runtime.reports import reason_of
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import AlreadyStarted

@@ -44,14 +44,14 @@ from typing import TYPE_CHECKING, Any, TypedDict, get_args
 from msgspec.structs import replace
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import (
+from otpy._behaviours._callback_module import (
     CodeChangeRefused,
     SupervisorClass,
     instance_of,
     name_of,
 )
-from otpy.behaviours._internal_server import InternalServer, as_request, safe_get
-from otpy.behaviours._machines.supervision import (
+from otpy._behaviours._internal_server import InternalServer, as_request, safe_get
+from otpy._behaviours._machines.supervision import (
     AutoShutdown,
     Child,
     Pause,
@@ -65,7 +65,7 @@ from otpy.behaviours._machines.supervision import (
     check_intensity,
     wrong_flag,
 )
-from otpy.behaviours._supervision.children import (
+from otpy._behaviours._supervision.children import (
     LOG,
     LOST_TERM_PAUSE,
     MANY_CHILDREN,
@@ -91,18 +91,18 @@ from otpy.behaviours._supervision.children import (
     start_result,
     stop_children,
 )
-from otpy.behaviours._supervision.children import start as start_child_process
-from otpy.behaviours._supervision.dropped_casts import DroppedCasts
-from otpy.behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
-from otpy.behaviours._supervision.stop_limits import StopLimits
-from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
-from otpy.behaviours.results import Ignore, Ok, Reply, Stop
+from otpy._behaviours._supervision.children import start as start_child_process
+from otpy._behaviours._supervision.dropped_casts import DroppedCasts
+from otpy._behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
+from otpy._behaviours._supervision.stop_limits import StopLimits
+from otpy._behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
+from otpy._behaviours.results import Ignore, Ok, Reply, Stop
+from otpy._runtime import waiting
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime._ending.leftovers import note_threads_of_start
+from otpy._runtime._ending.term import has_lost_term
+from otpy._runtime.arguments import check_flag
 from otpy.process import Dest, monotonic_time
-from otpy.runtime import waiting
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime._ending.leftovers import note_threads_of_start
-from otpy.runtime._ending.term import has_lost_term
-from otpy.runtime.arguments import check_flag
 from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import backoff_of
 from otpy.terms.data_class import DataClass

@@ -85,10 +85,10 @@ An ordinary callback that hangs does not set the watchdog off, so give its serve
 from collections.abc import Callable
 from typing import Any, Literal
 
-from otpy.behaviours._calls import end, system
-from otpy.behaviours._sys_protocol import is_debug_function, is_log, is_path, is_statistics
+from otpy._behaviours._calls import end, system
+from otpy._behaviours._sys_protocol import is_debug_function, is_log, is_path, is_statistics
+from otpy._runtime.arguments import check_flag, check_function
 from otpy.process import Dest
-from otpy.runtime.arguments import check_flag, check_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import ByName, Seconds, in_seconds, is_tuple

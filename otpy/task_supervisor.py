@@ -15,15 +15,15 @@ from contextvars import copy_context
 from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from otpy import dynamic_supervisor, gen_server, task
-from otpy.behaviours import isolation
-from otpy.behaviours._supervision.children import ChildInfo
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
-from otpy.behaviours.isolation import marked
+from otpy._behaviours import isolation
+from otpy._behaviours._supervision.children import ChildInfo
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
+from otpy._behaviours.isolation import marked
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_flag, check_function, options_of
+from otpy._runtime.process_state import Process
 from otpy.dynamic_supervisor import DynamicSupervisor, Flags
 from otpy.process import Dest
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_flag, check_function, options_of
-from otpy.runtime.process_state import Process
 from otpy.task import _process as _task
 from otpy.task._process import Origin, Task, adopt, origin
 from otpy.task._stream import Options, Stream, StreamOptions

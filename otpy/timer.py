@@ -11,17 +11,17 @@ from dataclasses import dataclass
 from typing import Any, overload
 
 from otpy import process
-from otpy.behaviours._requests import waits_as
+from otpy._behaviours._requests import waits_as
+from otpy._runtime import arguments
+from otpy._runtime._current import current
+from otpy._runtime.arguments import check_function, check_seconds, hours, minutes, seconds
+from otpy._runtime.limits import must_wait
+from otpy._runtime.names import where
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process, timed
+from otpy._runtime.spawning import launch
+from otpy._runtime.traces import bound
 from otpy.process import Dest
-from otpy.runtime import arguments
-from otpy.runtime._current import current
-from otpy.runtime.arguments import check_function, check_seconds, hours, minutes, seconds
-from otpy.runtime.limits import must_wait
-from otpy.runtime.names import where
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process, timed
-from otpy.runtime.spawning import launch
-from otpy.runtime.traces import bound
 from otpy.terms.errors import BadArgument, NodeStopped, NotRegistered, ReceiveTimeout
 from otpy.terms.messages import Down
 from otpy.terms.names import At, Global, Via, check_via, local_key

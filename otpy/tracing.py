@@ -30,10 +30,10 @@ from opentelemetry.trace import Span, SpanKind, Status, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 import otpy
-from otpy.behaviours._methods import MethodCall
-from otpy.runtime.process_state import Call, LastWork, Process, Timed
-from otpy.runtime.reports import class_of, user_function
-from otpy.runtime.traces import TRACING, Trace
+from otpy._behaviours._methods import MethodCall
+from otpy._runtime.process_state import Call, LastWork, Process, Timed
+from otpy._runtime.reports import class_of, user_function
+from otpy._runtime.traces import TRACING, Trace
 from otpy.terms.errors import CallExit, CallTimeout, ProcessExit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -127,7 +127,7 @@ class _Carried:
 
 
 class _OpenTelemetry:
-    """The tracer for OpenTelemetry: see ``otpy/runtime/traces.py``."""
+    """The tracer for OpenTelemetry: see ``otpy/_runtime/traces.py``."""
 
     def __init__(self) -> None:
         self._tracer = otel.get_tracer("otpy", otpy.__version__)

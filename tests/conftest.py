@@ -10,9 +10,9 @@ from functools import cache
 import pytest
 from hypothesis import settings
 
+from otpy._distribution import cookie
+from otpy._runtime._watch.switch_interval import Lateness
 from otpy._system.kernel import usable_cpus
-from otpy.distribution import cookie
-from otpy.runtime._watch.switch_interval import Lateness
 from tests.across.platforms import portable
 from tests.helpers import seeds
 from tests.helpers.logs import as_in_production, is_no_warning_of_a_held_scheduler, quiet_log

@@ -6,12 +6,12 @@ Each figure is read from the code that enforces it.
 from inspect import signature
 from typing import NamedTuple
 
+from otpy._distribution.codec.format import MAX_DEPTH
+from otpy._distribution.fragments import MAX_MESSAGE
 from otpy.beam import Beam
 from otpy.beam._machines import etf, frames
 from otpy.cron import arguments, definition, entry, requests, timetable
 from otpy.cron._machines.expressions import LONGEST_EXPRESSION
-from otpy.distribution.codec.format import MAX_DEPTH
-from otpy.distribution.fragments import MAX_MESSAGE
 from otpy.election import kubernetes, postgres, store
 from otpy.election._spread.bids import PREFIX
 from otpy.horde._key.receipts import MAX_REPLY

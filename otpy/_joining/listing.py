@@ -18,23 +18,23 @@ from itertools import count
 
 from msgspec.structs import asdict, replace
 
+from otpy._distribution._causes import misleading_name
+from otpy._distribution._listing import KEY_REFUSED
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution._releases import IncompatibleNodeError
+from otpy._distribution.cookie import TEST_PREFIX, signing_key
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.strategies import OnFound
+from otpy._distribution.transport import Transport
+from otpy._distribution.zeromq import new_key_pair
 from otpy._joining.meeting import READ_INTERVAL, RENEWAL_TIME, Meeting
 from otpy._joining.roster import FRESH_TIME, KEPT_TIME, Apart, Roster, Row, proof_of
 from otpy._joining.table import NodeTable, is_stopped_within, patiently
+from otpy._runtime._role import Role
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
+from otpy._runtime.scheduler import start_thread
 from otpy._system import clocks
-from otpy.distribution._causes import misleading_name
-from otpy.distribution._listing import KEY_REFUSED
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution._releases import IncompatibleNodeError
-from otpy.distribution.cookie import TEST_PREFIX, signing_key
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.strategies import OnFound
-from otpy.distribution.transport import Transport
-from otpy.distribution.zeromq import new_key_pair
-from otpy.runtime._role import Role
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
-from otpy.runtime.scheduler import start_thread
 from otpy.terms.errors import NodeError, StoreError
 from otpy.terms.pid import Creation
 from otpy.terms.texts import text_of

@@ -23,12 +23,12 @@ import threading
 from collections.abc import Callable
 from math import inf
 
+from otpy._distribution._listing import KEY_REFUSED
+from otpy._distribution.connection import Connection
+from otpy._distribution.handshake import STARTS
+from otpy._distribution.mesh import Mesh
 from otpy._joining.roster import Roster, Row
 from otpy._joining.table import TIMEOUT
-from otpy.distribution._listing import KEY_REFUSED
-from otpy.distribution.connection import Connection
-from otpy.distribution.handshake import STARTS
-from otpy.distribution.mesh import Mesh
 
 MAX_STALE = 16  # maximum number of nodes with stale rows that a starting node dials at a time
 MAX_SCRIPTS = 8  # maximum number of scripts with fresh rows that it dials at a time

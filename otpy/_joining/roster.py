@@ -14,7 +14,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 
-from otpy.distribution._machines.dialing import MAX_NODES, Entry, tcp, wrong
+from otpy._distribution._machines.dialing import MAX_NODES, Entry, tcp, wrong
 
 FORMAT = 1
 FRESH_TIME = 10.0  # a node is dialed for this many seconds after it last wrote its row

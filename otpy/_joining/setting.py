@@ -13,21 +13,21 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
+from otpy._cluster.options import NodeOptions
+from otpy._distribution._listing import NoDatabase, is_none
+from otpy._distribution._machines.dialing import bare
+from otpy._distribution.cookie import MAKE_COOKIE, cookie_for_test, cookie_of
+from otpy._distribution.start import MeshOptions, _is_all
+from otpy._distribution.strategies import Here, OpenDirectory
 from otpy._joining.listing import TableListing
 from otpy._joining.table import TIMEOUT, MySQLTable, NodeTable, PostgresTable, patiently
+from otpy._runtime._test_program import is_test_program
+from otpy._runtime.arguments import checked_path
+from otpy._runtime.framework import JOINED
 from otpy._stores import address, mysql, postgres
 from otpy._stores.owner import without_node
 from otpy._system import clocks
 from otpy._system.sockets import plain_host, source_address
-from otpy.cluster.options import NodeOptions
-from otpy.distribution._listing import NoDatabase, is_none
-from otpy.distribution._machines.dialing import bare
-from otpy.distribution.cookie import MAKE_COOKIE, cookie_for_test, cookie_of
-from otpy.distribution.start import MeshOptions, _is_all
-from otpy.distribution.strategies import Here, OpenDirectory
-from otpy.runtime._test_program import is_test_program
-from otpy.runtime.arguments import checked_path
-from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, NodeError, StoreError, StoreRefused, WeakCookie
 from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed

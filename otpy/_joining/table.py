@@ -12,13 +12,13 @@ from typing import Any, LiteralString
 
 from msgspec.structs import asdict
 
+from otpy._distribution._listing import STOP_ASKED, NoDatabase
 from otpy._joining.roster import KEPT_TIME, Row
+from otpy._runtime.logger import logger
 from otpy._stores import api_roles, creation, mysql, mysql_driver, postgres, postgres_driver
 from otpy._stores.dialer import Dialer
 from otpy._stores.owner import without_node
 from otpy._system import clocks
-from otpy.distribution._listing import STOP_ASKED, NoDatabase
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 
 LOG = logger("otpy.discovery")

@@ -14,11 +14,11 @@ from pathlib import PurePath
 from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
+from otpy._runtime.logger import logger
 from otpy._stores.function_keys import function_key as function_key
 from otpy._stores.host_options import HOST, listed_hosts
 from otpy._stores.owner import shared_state
 from otpy._system import clocks
-from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed

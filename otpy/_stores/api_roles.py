@@ -12,9 +12,9 @@ braces, question marks or colons, which the stores take for placeholders.
 from collections.abc import Callable, Sequence
 from typing import Any, Final, LiteralString, NamedTuple, cast
 
+from otpy._runtime.logger import logger
 from otpy._stores.postgres import is_lasting
 from otpy._stores.tables import SEQUENCES, TABLES
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 
 # Runs statements as one transaction, and returns the rows of the last query among them.

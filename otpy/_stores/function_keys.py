@@ -12,7 +12,7 @@ from types import FunctionType, MethodType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from otpy.behaviours._bytecode import constants_of
+from otpy._behaviours._bytecode import constants_of
 from otpy.terms.values import type_of
 
 IMMUTABLE = (str, bytes, int, bool, type(None), type(Path()), type(PurePath()))

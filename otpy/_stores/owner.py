@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
-from otpy.runtime import resources
-from otpy.runtime._current import current, why_no_threads
+from otpy._runtime import resources
+from otpy._runtime._current import current, why_no_threads
 
 _STATE: ContextVar[dict[Any, Any] | None] = ContextVar("otpy_store_state", default=None)
 

@@ -6,11 +6,11 @@ import time
 from abc import ABC
 from contextlib import suppress
 
+from otpy._runtime import resources
+from otpy._runtime._current import current_or_none
+from otpy._runtime.marks import may_use_files
 from otpy._system import clocks
 from otpy._system.kernel import lock_holders
-from otpy.runtime import resources
-from otpy.runtime._current import current_or_none
-from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import OtpyError, StoreError, StoreRefused
 
 LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)

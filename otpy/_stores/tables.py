@@ -2,9 +2,9 @@
 
 from logging import ERROR
 
-from otpy.runtime._current import current_or_none
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
+from otpy._runtime._current import current_or_none
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 
 LOG = logger("otpy.node")
 # Each table, and what it holds.

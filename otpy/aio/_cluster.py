@@ -1,7 +1,7 @@
 """``aio.start_node`` and ``aio.cluster_ready``."""
 
+from otpy._cluster import ready, start
 from otpy.aio._wrappers import Wrappers
-from otpy.cluster import ready, start
 
 _wrap = Wrappers("")
 

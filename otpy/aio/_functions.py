@@ -10,26 +10,26 @@ from contextlib import suppress
 from typing import Any, NoReturn, overload
 
 from otpy import gen_server, gen_statem, task
+from otpy._behaviours import _calls
+from otpy._behaviours._calls import call_exit
+from otpy._behaviours._requests import Request, Untyped
+from otpy._behaviours._start import entered, entered_server
+from otpy._behaviours.results import UNSET
+from otpy._runtime._default import check_node
+from otpy._runtime._loop_timers import call_later
+from otpy._runtime.arguments import check_function, check_number, check_timeout, check_wanted
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
+from otpy._runtime.tasks import TaskProcess, await_step, required_loop, run_sync
+from otpy._runtime.threads import NOTHING, LockedProcess, put_from
+from otpy._runtime.traces import TRACING
+from otpy._runtime.waiting import no_message, scan
 from otpy._system.clocks import LONGEST_WAIT
 from otpy.aio._run import own_process, persistent_process, process, receiver
-from otpy.behaviours import _calls
-from otpy.behaviours._calls import call_exit
-from otpy.behaviours._requests import Request, Untyped
-from otpy.behaviours._start import entered, entered_server
-from otpy.behaviours.results import UNSET
 from otpy.gen_server import GenServer
 from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
 from otpy.process import Dest
-from otpy.runtime._default import check_node
-from otpy.runtime._loop_timers import call_later
-from otpy.runtime.arguments import check_function, check_number, check_timeout, check_wanted
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
-from otpy.runtime.tasks import TaskProcess, await_step, required_loop, run_sync
-from otpy.runtime.threads import NOTHING, LockedProcess, put_from
-from otpy.runtime.traces import TRACING
-from otpy.runtime.waiting import no_message, scan
 from otpy.task import Task
 from otpy.terms.errors import BadArgument, CallExit, NotSendable, WouldBlockLoop, with_request
 from otpy.terms.handover import Failure, Proof

@@ -3,10 +3,13 @@
 from contextlib import suppress
 from typing import Any, overload
 
+from otpy._behaviours._requests import Request, Untyped
+from otpy._behaviours._singleton.departure import Departures
+from otpy._runtime.arguments import check_timeout
+from otpy._runtime.node import Node
+from otpy._runtime.tasks import run_sync
 from otpy.aio import _functions
 from otpy.aio._run import own_process, process
-from otpy.behaviours._requests import Request, Untyped
-from otpy.behaviours._singleton.departure import Departures
 from otpy.horde._api.requests import (
     TIMEOUT,
     Timeout,
@@ -23,9 +26,6 @@ from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._routing.request import ONCE
 from otpy.horde._storage.turns import LENDABLE_TURN
 from otpy.horde._tasks.request_ids import Id, call_with_id
-from otpy.runtime.arguments import check_timeout
-from otpy.runtime.node import Node
-from otpy.runtime.tasks import run_sync
 from otpy.terms.errors import CallExit
 
 

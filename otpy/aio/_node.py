@@ -1,8 +1,8 @@
 """``aio.Node``, whose functions take the node: ``await aio.Node.stop(node)``."""
 
+from otpy._runtime import node
 from otpy.aio import _functions
 from otpy.aio._wrappers import Wrappers
-from otpy.runtime import node
 
 _wrap = Wrappers("Node")
 

@@ -12,13 +12,13 @@ from contextlib import asynccontextmanager
 from functools import partial, wraps
 from typing import Any
 
-from otpy.runtime._current import TASK_PROCESS, check_thread, current_in_task, running_loop
-from otpy.runtime._default import check_node, surrounding_node
-from otpy.runtime.arguments import check_function
-from otpy.runtime.node import Node
-from otpy.runtime.offload import as_own_process, offload
-from otpy.runtime.reports import warn_of_children
-from otpy.runtime.tasks import (
+from otpy._runtime._current import TASK_PROCESS, check_thread, current_in_task, running_loop
+from otpy._runtime._default import check_node, surrounding_node
+from otpy._runtime.arguments import check_function
+from otpy._runtime.node import Node
+from otpy._runtime.offload import as_own_process, offload
+from otpy._runtime.reports import warn_of_children
+from otpy._runtime.tasks import (
     TaskProcess,
     become_process,
     reason_after,

@@ -6,11 +6,11 @@ from types import TracebackType
 from typing import Any, Self, Unpack
 
 from otpy import task
+from otpy._behaviours.results import Done, Exited
+from otpy._runtime.arguments import options_of
+from otpy._runtime.node import Node
+from otpy._runtime.tasks import run_sync
 from otpy.aio._run import own_process, persistent_process
-from otpy.behaviours.results import Done, Exited
-from otpy.runtime.arguments import options_of
-from otpy.runtime.node import Node
-from otpy.runtime.tasks import run_sync
 from otpy.task._stream import Stream, StreamOptions
 
 

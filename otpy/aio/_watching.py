@@ -3,15 +3,15 @@
 from collections.abc import AsyncIterator
 from typing import TypeVar
 
+from otpy._behaviours._requests import Request
+from otpy._runtime._default import check_node, surrounding_node
+from otpy._runtime.node import Node
+from otpy._runtime.tasks import run_sync
 from otpy.aio._run import process
-from otpy.behaviours._requests import Request
 from otpy.horde._api.requests import Timeout
 from otpy.horde._api.watching import Watcher
 from otpy.horde._children.member import Name
 from otpy.horde._routing.key_values import KeyedChild
-from otpy.runtime._default import check_node, surrounding_node
-from otpy.runtime.node import Node
-from otpy.runtime.tasks import run_sync
 
 R = TypeVar("R")
 

@@ -7,10 +7,10 @@ show the string below that line, because they cannot see the docstring through t
 from collections.abc import Callable, Coroutine
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
+from otpy._behaviours._requests import Within
+from otpy._runtime.node import Node
 from otpy.aio import _run, _stream
 from otpy.aio._stream import AsyncStream
-from otpy.behaviours._requests import Within
-from otpy.runtime.node import Node
 from otpy.task._stream import Stream
 
 P = ParamSpec("P")

@@ -63,6 +63,9 @@ from types import ModuleType
 from typing import Any, Literal, NamedTuple
 
 from otpy import gen_server
+from otpy._runtime._current import current_for_blocking, ends_caller
+from otpy._runtime.arguments import check_flag, check_timeout
+from otpy._runtime.reports import reason_of
 from otpy.application._controller import LOG, TYPES, controller, shown_end
 from otpy.application._machine import Circular, Missing, Needs, start_order
 from otpy.application._spec import (
@@ -78,9 +81,6 @@ from otpy.application._spec import (
     place,
     tables,
 )
-from otpy.runtime._current import current_for_blocking, ends_caller
-from otpy.runtime.arguments import check_flag, check_timeout
-from otpy.runtime.reports import reason_of
 from otpy.terms.errors import ApplicationError, BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import ByName, Seconds, is_mapping, is_tuple, same

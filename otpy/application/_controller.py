@@ -11,16 +11,16 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._behaviours._ends.servers import Unsupervised
+from otpy._behaviours._internal_server import InternalServer, as_request
+from otpy._behaviours.results import NoReply, Ok, Reply, Stop
+from otpy._runtime._current import current, ends_caller
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import From
+from otpy._runtime.reports import arguments, reason_of, shown_reason, with_report
 from otpy.application._spec import Application, ApplicationSpec, Tables
-from otpy.behaviours._ends.servers import Unsupervised
-from otpy.behaviours._internal_server import InternalServer, as_request
-from otpy.behaviours.results import NoReply, Ok, Reply, Stop
 from otpy.gen_server import reply
-from otpy.runtime._current import current, ends_caller
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import From
-from otpy.runtime.reports import arguments, reason_of, shown_reason, with_report
 from otpy.terms.errors import AlreadyStarted, CallExit, Ignored, ProcessExit, StartError
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid

@@ -15,10 +15,10 @@ from importlib.metadata import entry_points
 from pathlib import Path
 from typing import Any, TypeGuard
 
+from otpy._runtime._current import current_or_none
+from otpy._runtime._default import surrounding_node
+from otpy._runtime.marks import may_use_files
 from otpy._system.thread_locks import RLock
-from otpy.runtime._current import current_or_none
-from otpy.runtime._default import surrounding_node
-from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import ApplicationError, BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of

@@ -42,7 +42,17 @@ from typing import Any, Unpack
 
 from otpy import process
 from otpy import supervisor as plain
+from otpy._distribution._listing import CLUSTER_VARIABLE, STOP_ASKED, cluster_options
 from otpy._host import LEAST_STEP_TIME, WebHost
+from otpy._inspection.overview import why_gave_up
+from otpy._runtime._current import TASK_PROCESS, current_in_task
+from otpy._runtime._default import check_node, default_or_none, set_default_node
+from otpy._runtime.arguments import check_function, check_seconds
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import REPEATS
+from otpy._runtime.reports import shown_reason
+from otpy._runtime.tasks import run_sync
 from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
@@ -50,16 +60,6 @@ from otpy.aio import _run, receive, supervisor
 from otpy.asgi._layers import InnerLayer, is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
-from otpy.distribution._listing import CLUSTER_VARIABLE, STOP_ASKED, cluster_options
-from otpy.inspection.overview import why_gave_up
-from otpy.runtime._current import TASK_PROCESS, current_in_task
-from otpy.runtime._default import check_node, default_or_none, set_default_node
-from otpy.runtime.arguments import check_function, check_seconds
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import REPEATS
-from otpy.runtime.reports import shown_reason
-from otpy.runtime.tasks import run_sync
 from otpy.terms.errors import (
     BadArgument,
     ProcessExit,

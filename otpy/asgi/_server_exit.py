@@ -17,10 +17,10 @@ import sys
 import threading
 from collections.abc import Iterator
 
+from otpy._runtime._current import running_loop
+from otpy._runtime.handlers import HANDLERS_TIMEOUT
+from otpy._runtime.logger import LOG_THREAD
 from otpy._system.signals import CAN_BLOCK, send_to_self
-from otpy.runtime._current import running_loop
-from otpy.runtime.handlers import HANDLERS_TIMEOUT
-from otpy.runtime.logger import LOG_THREAD
 
 # Relies on internals of uvicorn and hypercorn: how they handle SIGTERM, the modules of their tasks,
 # and uvicorn's ``shutdown``. If these change, the tree is not stopped gracefully, or the program

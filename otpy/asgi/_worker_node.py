@@ -7,16 +7,16 @@ from copy import copy
 from pathlib import Path
 from typing import Any
 
+from otpy._cluster.options import NodeOptions
+from otpy._cluster.start import start_with
+from otpy._distribution._listing import cluster_options
+from otpy._distribution.cookie import cookie_of
+from otpy._distribution.directory import Directory, directory_of, user_directories
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy._system import clocks
-from otpy.cluster.options import NodeOptions
-from otpy.cluster.start import start_with
 from otpy.discovery import Dns, LocalDirectory
-from otpy.distribution._listing import cluster_options
-from otpy.distribution.cookie import cookie_of
-from otpy.distribution.directory import Directory, directory_of, user_directories
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
 from otpy.terms.errors import AddressInUse, BadArgument, NodeError, NodeNameTaken
 from otpy.terms.names import is_node_name
 from otpy.terms.texts import shown

@@ -13,6 +13,12 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+from otpy._distribution._machines.interleaving import Entry, SendQueue
+from otpy._distribution.outbox import BUSY_LIMIT
+from otpy._distribution.routing import origin_of
+from otpy._runtime._current import ends_caller
+from otpy._runtime.logger import logger
+from otpy._runtime.scheduler import has_more_to_run
 from otpy._system.thread_locks import RLock
 from otpy.beam._machines.etf import BadTerm
 from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, PIECES, Assembly, cut
@@ -21,12 +27,6 @@ from otpy.beam._machines.handshake import FLAGS, PUBLISHED, Peer
 from otpy.beam._machines.link import DEMONITOR, UNLINK, BeamLink, Frame, reason_instead
 from otpy.beam._machines.otp23 import TO_ALIAS, check
 from otpy.beam._tls import TlsSocket
-from otpy.distribution._machines.interleaving import Entry, SendQueue
-from otpy.distribution.outbox import BUSY_LIMIT
-from otpy.distribution.routing import origin_of
-from otpy.runtime._current import ends_caller
-from otpy.runtime.logger import logger
-from otpy.runtime.scheduler import has_more_to_run
 from otpy.terms.errors import NotSendable
 from otpy.terms.pid import Pid
 from otpy.terms.signals import Signal, UnlinkAckSignal, UnlinkSignal

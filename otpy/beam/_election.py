@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from otpy import gen_server, process
+from otpy._runtime._current import current
 from otpy.beam import global_ as beam_global
 from otpy.beam._global_server import HeldNames, Register, Release, server_of
 from otpy.election._elector import Elections
@@ -21,7 +22,6 @@ from otpy.election.store import (
     Watch,
     pid_of,
 )
-from otpy.runtime._current import current
 from otpy.terms.errors import BadArgument, NodeError, NotSendable, ReceiveTimeout, StoreError
 from otpy.terms.errors import StoreRefused as Refused
 from otpy.terms.messages import Down

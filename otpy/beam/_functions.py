@@ -8,10 +8,10 @@ import inspect
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NoReturn
 
+from otpy._runtime.marks import expects_exit
+from otpy._runtime.reports import reason_of
 from otpy.beam._machines.link import Start
 from otpy.beam._machines.reasons import Outcome, reason_out
-from otpy.runtime.marks import expects_exit
-from otpy.runtime.reports import reason_of
 from otpy.terms.atom import Atom, function_name
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit, RemoteError
 from otpy.terms.reasons import Crash

@@ -12,6 +12,15 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from otpy import erpc, gen_server, process
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours._supervision.children import stop_trees
+from otpy._behaviours.results import NoReply, Ok, Reply
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.nodes import connect
+from otpy._runtime.process_state import Call, From, LoopInterface, Process, System, TracedCall
+from otpy._runtime.spawning import launch
 from otpy.beam._machines.names import (
     Answer,
     Apply,
@@ -24,16 +33,7 @@ from otpy.beam._machines.names import (
     TermOver,
 )
 from otpy.beam._pg_server import beams_of
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._supervision.children import stop_trees
-from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.global_ import _end_holders
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.nodes import connect
-from otpy.runtime.process_state import Call, From, LoopInterface, Process, System, TracedCall
-from otpy.runtime.spawning import launch
 from otpy.terms.atom import Atom
 from otpy.terms.errors import AlreadyStarted, ProcessExit, RemoteError
 from otpy.terms.messages import Down, Exit

@@ -22,6 +22,12 @@ from collections.abc import Callable
 from errno import EADDRINUSE
 from typing import Any
 
+from otpy._behaviours._published import PublishedFunctions
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.zeromq import Wire
+from otpy._runtime.connections import is_of
+from otpy._runtime.logger import logger
+from otpy._runtime.ports import NodeType
 from otpy._system.thread_locks import RLock
 from otpy.beam._connection import BeamConnection
 from otpy.beam._epmd import Places, Unreachable, epmd_port
@@ -33,12 +39,6 @@ from otpy.beam._machines.link import FRAGILE
 from otpy.beam._options import Beam, ports_of
 from otpy.beam._sockets import PlainSockets
 from otpy.beam._tls import Contexts, Tls, failure
-from otpy.behaviours._published import PublishedFunctions
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.zeromq import Wire
-from otpy.runtime.connections import is_of
-from otpy.runtime.logger import logger
-from otpy.runtime.ports import NodeType
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid

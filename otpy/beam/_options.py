@@ -4,11 +4,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import OtherNodes
+from otpy._runtime.arguments import check_flag, store_seconds
 from otpy.beam._functions import Published
 from otpy.beam._tls import Tls
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import OtherNodes
-from otpy.runtime.arguments import check_flag, store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, is_tuple, is_whole

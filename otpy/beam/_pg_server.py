@@ -9,17 +9,17 @@ met last, because BEAM nodes do not connect to a hidden one again.
 from typing import Any, Final
 
 from otpy import gen_server, process
+from otpy._behaviours.results import Ok, Reply
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.nodes import monitor_nodes
+from otpy._runtime.process_state import From
 from otpy.beam._machines.link import FRAGILE
 from otpy.beam._machines.pg import BeamGroups, GroupName, read, term_of
 from otpy.beam._mesh import MeshWithBeams
-from otpy.behaviours.results import Ok, Reply
 from otpy.pg._machine import Discovery, Key, Message
 from otpy.pg._server import Join, Leave, Scope, Scopes, ScopeServer, State, UpdateMonitor
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.nodes import monitor_nodes
-from otpy.runtime.process_state import From
 from otpy.terms.atom import Atom
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Down, GroupJoin, GroupLeave, NodeDown, NodeUp, Response

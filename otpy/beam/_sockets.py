@@ -9,10 +9,10 @@ import threading
 from collections.abc import Callable
 from functools import partial
 
+from otpy._distribution.zeromq import Wire
+from otpy._runtime._current import ends_caller
+from otpy._runtime.logger import logger
 from otpy._system.polling import READABLE, WRITABLE
-from otpy.distribution.zeromq import Wire
-from otpy.runtime._current import ends_caller
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.beam")
 Job = Callable[[], None]

@@ -9,12 +9,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from otpy._behaviours._server_loop import ADAPTERS, Loop
+from otpy._behaviours.results import NoReply
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.signatures import annotations
 from otpy.beam._machines.classes import TypeMismatch, fit, names_form
-from otpy.behaviours._server_loop import ADAPTERS, Loop
-from otpy.behaviours.results import NoReply
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.signatures import annotations
 from otpy.terms.atom import Atom
 
 LOG = logger("otpy.gen_server")

@@ -23,6 +23,9 @@ reach your process. A monitor of the proxy reports the end of your process, but 
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._runtime._current import check_may_wait, current
+from otpy._runtime.arguments import checked_pid
+from otpy._runtime.waiting import pause_before_retry
 from otpy.beam._global_server import (
     HeldNames,
     NotNow,
@@ -39,9 +42,6 @@ from otpy.beam._machines.names import Name, ToGlobal
 from otpy.beam._pg_server import beams_of
 from otpy.global_._locks import check_retries, take_lock
 from otpy.global_._machines.locks import GONE, REFUSED, TAKEN
-from otpy.runtime._current import check_may_wait, current
-from otpy.runtime.arguments import checked_pid
-from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.atom import Atom
 from otpy.terms.errors import BadArgument, CallExit, NodeError, NotRegistered
 from otpy.terms.names import At, is_node_name

@@ -42,12 +42,12 @@ from functools import partial
 from typing import Any
 
 from otpy import gen_server, pg
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime._current import check_may_wait, current
 from otpy.beam._machines.etf import decode, encode
 from otpy.beam._machines.pg import GroupName
 from otpy.beam._pg_server import PREFIX, BeamServer, beams_of
-from otpy.behaviours.child_spec import ChildSpec
 from otpy.pg._server import Join, Leave, Scope, Scopes, begin_monitor, local_groups
-from otpy.runtime._current import check_may_wait, current
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid, Ref

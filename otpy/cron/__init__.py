@@ -18,6 +18,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Unpack
 
+from otpy._runtime._current import check_may_wait, why_no_threads
+from otpy._runtime._default import borrowed_node
+from otpy._runtime.framework import JOINED
 from otpy._system.dates import datetime
 from otpy._system.frozen_time import unfrozen
 from otpy.cron import client
@@ -30,9 +33,6 @@ from otpy.cron.overview import EntryInfo
 from otpy.cron.scheduler import NAME, Cron
 from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
-from otpy.runtime._current import check_may_wait, why_no_threads
-from otpy.runtime._default import borrowed_node
-from otpy.runtime.framework import JOINED
 from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+from otpy._runtime.process_state import Process
 from otpy.cron._fence import ENTITLES, mark_of
 from otpy.cron.claims import Claim
 from otpy.cron.database import Database
@@ -9,7 +10,6 @@ from otpy.cron.slot import SlotLost
 from otpy.election._fence import leases
 from otpy.election._fence.guard import SLOT_CONNECTION
 from otpy.election._fence.places import Place, in_own_process
-from otpy.runtime.process_state import Process
 from otpy.terms.errors import LeaseLost
 
 

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import ClassVar
 
+from otpy._runtime.logger import logger
 from otpy._stores.postgres import is_lasting, quoted
 from otpy.cron.claims import Claim
 from otpy.cron.database import Transaction
 from otpy.election._fence.mark import Mark, lock_key
 from otpy.election._fence.places import RIGHT_TO_END, Place, sql_text
 from otpy.election._fence.sweep import MARKED
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.cron")
 ENTITLES = ("claimed", "done")  # ``slot.transaction()`` ends a slot before its job has returned

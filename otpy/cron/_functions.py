@@ -4,8 +4,8 @@ from functools import partial
 from types import FunctionType, MethodType
 from typing import Any
 
-from otpy.behaviours._bytecode import closure_of
-from otpy.behaviours._methods import MethodCall
+from otpy._behaviours._bytecode import closure_of
+from otpy._behaviours._methods import MethodCall
 from otpy.cron._machines.slots import Function
 from otpy.cron.callables import Call
 from otpy.terms.plain import class_name

@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
+from otpy._runtime._current import current
 from otpy._system.thread_locks import RLock
 from otpy.cron._functions import function_of
 from otpy.cron._machines.slots import Function, Limit, Terms
 from otpy.cron.entry import Entry
-from otpy.runtime._current import current
 
 QUEUE_LIMIT = 100  # for a queue that is not listed
 # A job often holds a database connection, and PostgreSQL allows 100 for all nodes together.

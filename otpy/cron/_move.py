@@ -24,6 +24,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from otpy._runtime.logger import logger
 from otpy._system import clocks
 from otpy.cron._migrations import ADDED_TABLES, DEFINITIONS
 from otpy.cron._tables import MOVED, SECONDS, TABLES, Row
@@ -32,7 +33,6 @@ from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.definition import Definition
 from otpy.cron.ledger import EntryRow, Ledger, Turn
 from otpy.cron.stored import COUNTER, StoredRow, StoredTable
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")

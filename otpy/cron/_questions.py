@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from otpy import gen_server
+from otpy._inspection.answers import Subjects
+from otpy._inspection.names import item
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy._system.dates import datetime
 from otpy.cron.ledger import SlotRow
 from otpy.cron.overview import EntryInfo, arguments_text, seconds_of
-from otpy.inspection.answers import Subjects
-from otpy.inspection.names import item
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit, OtpyError, StoreError
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import redacted

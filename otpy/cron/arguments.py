@@ -14,10 +14,10 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from otpy._runtime.signatures import signature
 from otpy._system.dates import date, datetime
 from otpy._system.frozen_time import unfrozen
 from otpy.cron.callables import POSITIONAL
-from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument
 
 MAX_DEPTH = 50  # levels of containers within each other

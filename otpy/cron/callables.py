@@ -8,8 +8,8 @@ from functools import cache, partial
 from types import FunctionType, MethodType
 from typing import Any
 
-from otpy.runtime.arguments import store_seconds
-from otpy.runtime.signatures import signature
+from otpy._runtime.arguments import store_seconds
+from otpy._runtime.signatures import signature
 from otpy.terms.awaitables import CO_ITERABLE_COROUTINE, is_coroutine
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown

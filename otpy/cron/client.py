@@ -9,17 +9,17 @@ from pathlib import PurePath
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._behaviours.results import Ok, Reply, Stop
+from otpy._runtime._current import current, current_or_none, why_no_threads
+from otpy._runtime._default import borrowed_node
+from otpy._runtime.process_state import From
 from otpy._stores.address import function_key, is_function
-from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.cron.database import Database
 from otpy.cron.ledger import Ledger
 from otpy.cron.options import CronOptions, check_options, read_entries
 from otpy.cron.requests import Requests
 from otpy.cron.urls import ledger_of
 from otpy.gen_server import GenServer
-from otpy.runtime._current import current, current_or_none, why_no_threads
-from otpy.runtime._default import borrowed_node
-from otpy.runtime.process_state import From
 from otpy.terms.errors import AlreadyStarted, CallExit, CallTimeout, StoreError
 from otpy.terms.reasons import NOPROC, NORMAL, is_word
 from otpy.terms.values import is_mapping

@@ -5,8 +5,8 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from importlib import import_module
 
-from otpy.runtime._current import current
-from otpy.runtime.framework import JOINED
+from otpy._runtime._current import current
+from otpy._runtime.framework import JOINED
 
 
 @contextmanager

@@ -16,6 +16,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
 
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
 from otpy._system.dates import datetime
 from otpy.cron._machines.deploy import is_same_job, renamed, renamed_beside
 from otpy.cron._machines.slots import MAX_ROWS, latest, plan_of
@@ -27,9 +30,6 @@ from otpy.cron.ledger import EntryRow, Turn
 from otpy.cron.roster import Roster
 from otpy.cron.stored import COUNTER
 from otpy.cron.timetable import Timetable, left_out, slots_of
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
 from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")

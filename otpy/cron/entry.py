@@ -12,6 +12,11 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any, ClassVar, TypedDict, Unpack, get_args
 from zoneinfo import ZoneInfo
 
+from otpy._distribution.codec.naming import find, former_names
+from otpy._runtime._current import THREAD
+from otpy._runtime.arguments import store_seconds
+from otpy._runtime.framework import JOINED
+from otpy._runtime.logger import logger
 from otpy._stores.address import unquoted
 from otpy._system.dates import datetime
 from otpy.cron._machines.expressions import (
@@ -27,11 +32,6 @@ from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, T
 from otpy.cron.callables import Call, check_job
 from otpy.cron.isolated_jobs import check_isolated
 from otpy.cron.zones import doubt_about_zone, read_zone
-from otpy.distribution.codec.naming import find, former_names
-from otpy.runtime._current import THREAD
-from otpy.runtime.arguments import store_seconds
-from otpy.runtime.framework import JOINED
-from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import module_of_program
 from otpy.terms.released_names import stable_module

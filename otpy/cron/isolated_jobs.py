@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from otpy.behaviours import isolation
+from otpy._behaviours import isolation
 from otpy.cron.callables import Call, function_behind, starts_process
 from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.slot import Slot, without_transaction

@@ -16,7 +16,10 @@ from functools import partial
 from typing import Any, NoReturn
 
 from otpy import gen_server, process, task
-from otpy.behaviours.results import IGNORE
+from otpy._behaviours.results import IGNORE
+from otpy._runtime._current import current, current_or_none
+from otpy._runtime.marks import expects_exit
+from otpy._runtime.spawning import launch
 from otpy.cron.callables import (
     HOOKS,
     Call,
@@ -28,9 +31,6 @@ from otpy.cron.callables import (
 )
 from otpy.cron.default_hook import closing_connections
 from otpy.cron.slot import Slot, without_transaction
-from otpy.runtime._current import current, current_or_none
-from otpy.runtime.marks import expects_exit
-from otpy.runtime.spawning import launch
 from otpy.task._process import COUNTS_FAILURES, Task
 from otpy.terms.awaitables import is_awaitable, is_unstarted
 from otpy.terms.errors import BadArgument, ProcessExit
@@ -203,7 +203,7 @@ def _check_has_run(result: Any) -> None:
 
 def _waiting(function: Callable[..., Any], *args: Any) -> Awaitable[Any]:
     """Return an awaitable for a call of otpy that waits."""
-    from otpy.runtime.tasks import run_sync  # imports asyncio
+    from otpy._runtime.tasks import run_sync  # imports asyncio
 
     return run_sync(function, *args)
 

@@ -6,9 +6,9 @@ it, and for its calls on the pool. The runtime tracks all of these in a ``Linger
 
 from typing import Any
 
+from otpy._runtime._ending.phases import LingeringWork
+from otpy._runtime.process_state import Process
 from otpy.cron.ledger import Claim
-from otpy.runtime._ending.phases import LingeringWork
-from otpy.runtime.process_state import Process
 from otpy.terms.signals import Message
 
 CODE_ENDED = "job_code_ended"

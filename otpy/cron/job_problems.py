@@ -11,13 +11,13 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from itertools import islice
 
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
 from otpy._system.dates import datetime
 from otpy.cron._machines.slots import Function, Limit
 from otpy.cron.database import EPOCH, instant
 from otpy.cron.ledger import Claim, Turn
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
 
 LOG = logger("otpy.cron")
 FAILING, HANGING, QUEUE_FULL = "cron_job_failing", "cron_job_hanging", "cron_queue_full"

@@ -16,7 +16,13 @@ from logging import WARNING
 from typing import Any
 
 from otpy import process
-from otpy.behaviours.isolation import TimeLimit
+from otpy._behaviours.isolation import TimeLimit
+from otpy._runtime._current import current
+from otpy._runtime._ending.deadline import WORK
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
+from otpy._runtime.spawning import launch
 from otpy.cron._claim_term import ClaimTerm
 from otpy.cron._limits import Limits
 from otpy.cron._machines.intervals import is_once
@@ -32,12 +38,6 @@ from otpy.cron.ledger import Claim, End, Ledger, State, Turn
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Effect, Slot, SlotTransaction
 from otpy.cron.stored_entries import StoredEntries
-from otpy.runtime._current import current
-from otpy.runtime._ending.deadline import WORK
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
-from otpy.runtime.spawning import launch
 from otpy.terms.errors import ReceiveTimeout, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref

@@ -11,6 +11,8 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.logger import logger
 from otpy._stores.creation import ensure_table
 from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW
 from otpy._stores.mysql_driver import code_of, primary_of
@@ -20,8 +22,6 @@ from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
 from otpy.cron.database import Database, Transaction, check_format, span, stored_format
 from otpy.cron.mysql_dialect import tables, translated
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import INFINITE
 

@@ -8,12 +8,12 @@ from collections.abc import Collection
 from typing import Any
 
 from otpy import erpc, process
-from otpy.inspection.answers import answer
-from otpy.runtime import nodes
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
-from otpy.runtime.spawning import spawn
+from otpy._inspection.answers import answer
+from otpy._runtime import nodes
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
+from otpy._runtime.spawning import spawn
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import OtpyError
 from otpy.terms.pid import Pid

@@ -18,6 +18,7 @@ from functools import partial
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
+from otpy._runtime.logger import logger
 from otpy._stores.api_roles import API_ROLES, close_tables, owners_script
 from otpy._stores.creation import CLUSTER_SCHEMA, create_in_postgres, ensure_table
 from otpy._stores.dialer import has_ended
@@ -35,7 +36,6 @@ from otpy.cron.database import (
     stored_format,
 )
 from otpy.election._fence.places import Place, find_place
-from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown

@@ -1,12 +1,12 @@
 """The removal of old rows, in transactions of its own between which jobs go on."""
 
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
 from otpy.cron.database import Database
 from otpy.cron.ledger import MAX_STEP, Ledger
 from otpy.cron.roster import FIRST_NODES, Roster
 from otpy.cron.stored import COUNTER, StoredTable
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
 from otpy.terms.errors import StoreError
 
 LOG = logger("otpy.cron")

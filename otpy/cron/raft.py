@@ -13,6 +13,9 @@ from functools import partial
 from typing import Any
 
 from otpy import ra
+from otpy._runtime._current import current
+from otpy._runtime.ports import Clock
+from otpy._runtime.waiting import pause_before_retry
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, changes_since, whole
 from otpy.cron._raft_envelopes import Envelopes
@@ -20,9 +23,6 @@ from otpy.cron.database import Database, check_format, stored_format
 from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
 from otpy.cron.sqlite import SqliteTransaction
 from otpy.ra._requests import store_errors
-from otpy.runtime._current import current
-from otpy.runtime.ports import Clock
-from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.errors import StoreError
 from otpy.terms.names import At
 

@@ -14,6 +14,8 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.logger import logger
 from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
@@ -24,8 +26,6 @@ from otpy.cron._redis_scripts import BEGIN, COMMIT, KEYS
 from otpy.cron._tables import STATE_FORMAT
 from otpy.cron.database import Database, T, check_format, span, stored_format
 from otpy.cron.sqlite import SqliteTransaction
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError
 
 LOG = logger("otpy.cron")

@@ -9,6 +9,11 @@ from itertools import islice
 from typing import Any, Protocol, TypeVar
 
 from otpy import gen_server, process
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.delivery import may_await
+from otpy._runtime.logger import logger
+from otpy._runtime.process_state import Call, From
 from otpy.cron import overview
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.intervals import Interval
@@ -22,11 +27,6 @@ from otpy.cron.roster import Roster
 from otpy.cron.stored import StoredRow, StoredTable
 from otpy.cron.stored_entries import no_such_job
 from otpy.cron.timetable import MAX_SLOTS, missed_slots, next_runs
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.delivery import may_await
-from otpy.runtime.logger import logger
-from otpy.runtime.process_state import Call, From
 from otpy.terms.errors import BadArgument, OtpyError, ReceiveTimeout, StoreError
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole

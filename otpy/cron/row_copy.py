@@ -6,10 +6,10 @@ The copy is an SQLite database, in which triggers note the rows that a transacti
 import sqlite3
 from collections.abc import Generator, Sequence
 
+from otpy._runtime.marks import may_use_files
 from otpy.cron._machines.raft_ledger import Changes
 from otpy.cron._migrations import DEFINITIONS, MIGRATIONS
 from otpy.cron._tables import SCHEMA, Row
-from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import StoreRefused
 
 KEYS = {  # the columns that identify a row

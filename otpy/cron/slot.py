@@ -6,13 +6,13 @@ from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, NoReturn, TypeVar
 
+from otpy._runtime._current import current_or_none
+from otpy._runtime.framework import JOINED
 from otpy._system import clocks
 from otpy._system.dates import datetime
 from otpy.cron._sqlite_lock import is_locked_out
 from otpy.cron.ledger import Claim, End, Ledger, Turn
 from otpy.election._fence.guard import SLOT_CONNECTION
-from otpy.runtime._current import current_or_none
-from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, LeaseLost, StoreError, StoreRefused
 
 T = TypeVar("T")

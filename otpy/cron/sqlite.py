@@ -14,6 +14,7 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from otpy._runtime.logger import logger
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
@@ -21,7 +22,6 @@ from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
 from otpy.cron.database import Database, check_format, stored_format
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")

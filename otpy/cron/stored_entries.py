@@ -13,6 +13,9 @@ from difflib import get_close_matches
 from functools import partial
 from logging import ERROR
 
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
 from otpy._system.dates import datetime
 from otpy.cron._limits import Limits
 from otpy.cron._machines.slots import Terms, own_key, split_key
@@ -24,9 +27,6 @@ from otpy.cron.ledger import MAX_STEP, Ledger, Turn
 from otpy.cron.roster import Roster
 from otpy.cron.stored import COUNTER, StoredRow, StoredTable
 from otpy.cron.timetable import due_slots, time_of
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
 from otpy.terms.errors import BadArgument
 
 LOG = logger("otpy.cron")

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from otpy import supervisor
-from otpy.behaviours.child_spec import ChildSpec, child_spec
+from otpy._behaviours.child_spec import ChildSpec, child_spec
 from otpy.cron.scheduler import Cron, CronOptions
 from otpy.supervisor import Flags, Supervisor
 from otpy.terms.values import is_list, is_tuple

@@ -5,6 +5,10 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any
 
+from otpy._distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
+from otpy._runtime._current import THREAD, current_or_none
+from otpy._runtime._role import Role
+from otpy._runtime.framework import JOINED
 from otpy._stores.address import (
     Changing,
     is_function,
@@ -24,10 +28,6 @@ from otpy.cron.database import Database, Transaction
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned
 from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
-from otpy.distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
-from otpy.runtime._current import THREAD, current_or_none
-from otpy.runtime._role import Role
-from otpy.runtime.framework import JOINED
 from otpy.terms.defaults import NO_CLUSTER_IN_TESTS
 from otpy.terms.errors import BadArgument, StoreRefused
 

@@ -6,8 +6,8 @@ from datetime import UTC, tzinfo
 from difflib import get_close_matches
 from functools import cache
 
+from otpy._runtime.marks import may_use_files
 from otpy._system.dates import HAS_EXACT_ZONE_NAMES
-from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown

@@ -56,10 +56,10 @@ To use ``otpy ls``, ``--nodes`` or ``--discovery local`` in such a container, mo
 ``/tmp`` and set ``OTPY_COOKIE``. ``--state-dir`` always needs a writable volume.
 """
 
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.strategies import Here, LocalDirectory, Opened, Opens, Static, Strategy
 from otpy.discovery._dns import Dns
 from otpy.discovery._gossip import Gossip
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.strategies import Here, LocalDirectory, Opened, Opens, Static, Strategy
 
 __all__ = [
     "Dns",

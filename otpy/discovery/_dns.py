@@ -3,10 +3,10 @@
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution._machines.base_names import short_name
-from otpy.distribution._machines.dialing import Entry, check_port
-from otpy.distribution.strategies import GuessesNames, Here
-from otpy.runtime.arguments import check_seconds
+from otpy._distribution._machines.base_names import short_name
+from otpy._distribution._machines.dialing import Entry, check_port
+from otpy._distribution.strategies import GuessesNames, Here
+from otpy._runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.texts import shown, text_of

@@ -4,13 +4,13 @@ import ipaddress
 import socket
 from typing import Any
 
+from otpy._distribution._machines import gossip
+from otpy._distribution._machines.dialing import Entry, check_port
+from otpy._distribution.cookie import check_strength, gossip_key, spellings
+from otpy._distribution.strategies import Here
+from otpy._runtime.arguments import check_seconds
+from otpy._runtime.logger import logger
 from otpy._system.sockets import bind_to_group
-from otpy.distribution._machines import gossip
-from otpy.distribution._machines.dialing import Entry, check_port
-from otpy.distribution.cookie import check_strength, gossip_key, spellings
-from otpy.distribution.strategies import Here
-from otpy.runtime.arguments import check_seconds
-from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.texts import shown, text_of
 from otpy.terms.values import Seconds, is_whole

@@ -3,9 +3,9 @@
 from collections.abc import Generator
 from contextlib import contextmanager
 
+from otpy._runtime._current import current_or_none
+from otpy._runtime._default import offer_default_node
 from otpy.django._settings import is_testing, read_settings
-from otpy.runtime._current import current_or_none
-from otpy.runtime._default import offer_default_node
 from otpy.terms.names import NO_NODE
 from otpy.wsgi._worker import WORKER
 

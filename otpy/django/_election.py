@@ -6,6 +6,7 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS
 
+from otpy._runtime._current import current_or_none
 from otpy.django._databases import address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
@@ -15,7 +16,6 @@ from otpy.election._spread.bids import check_spread
 from otpy.election._sqlite import SqliteElection
 from otpy.election._stand_ins import stand_in
 from otpy.election.store import TTL, Now, ServerElection, Store, StoreElection, Watch
-from otpy.runtime._current import current_or_none
 from otpy.terms.errors import BadArgument
 from otpy.terms.values import Seconds
 

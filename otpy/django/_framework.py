@@ -1,4 +1,4 @@
-"""Django as the framework of this program (``runtime/framework.py``)."""
+"""Django as the framework of this program (``_runtime/framework.py``)."""
 
 from collections.abc import AsyncGenerator, Generator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
@@ -9,6 +9,7 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django import conf, db
 from django.db.backends.signals import connection_created
 
+from otpy._runtime.logger import logger
 from otpy._stores.address import plain_url
 from otpy.cron.database import Database
 from otpy.cron.redis import RedisDatabase
@@ -21,7 +22,6 @@ from otpy.django._settings import IN_SETTINGS, Settings, is_testing, read_settin
 from otpy.django._store import DatabaseStore
 from otpy.election._fence.guard import SLOT_CONNECTION
 from otpy.election._fence.statements import is_write, text_of
-from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 
 LOG = logger("otpy.django")

@@ -8,6 +8,7 @@ from typing import Any
 from django import db
 from django.db import transaction
 
+from otpy._runtime.logger import logger
 from otpy._stores.tables import TABLES
 from otpy._system.dates import datetime
 from otpy.cron import mysql, postgres
@@ -22,7 +23,6 @@ from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
 from otpy.election._fence.places import Place
-from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError
 
 LOG = logger("otpy.cron")

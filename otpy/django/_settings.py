@@ -11,12 +11,12 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 from msgspec.structs import replace
 
+from otpy._cluster.options import NodeOptions
+from otpy._distribution.directory import directory_of
+from otpy._runtime._django_tests import has_test_environment
+from otpy._runtime.node import Node
 from otpy.asgi import worker_node
 from otpy.asgi._worker_node import joined_options, start_joined
-from otpy.cluster.options import NodeOptions
-from otpy.distribution.directory import directory_of
-from otpy.runtime._django_tests import has_test_environment
-from otpy.runtime.node import Node
 from otpy.supervisor import Supervisor
 from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple

@@ -12,13 +12,13 @@ from django.db import connections
 from django.db.models.signals import post_migrate
 from django.utils.decorators import sync_and_async_middleware
 
+from otpy._runtime.framework import JOINED
 from otpy.django._checks import check_children, check_node
 from otpy.django._framework import Django
 from otpy.django._ledger import empty_stores
 from otpy.django._rollback import RollbackLedgers
 from otpy.django._settings import is_testing, read_settings
 from otpy.django._workers import prepare_worker
-from otpy.runtime.framework import JOINED
 
 # The names of the test databases, for isolated servers and jobs, which read the settings anew.
 TEST_DATABASES = "DJANGO_OTPY_TEST_DATABASES"

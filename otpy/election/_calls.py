@@ -7,11 +7,11 @@ process asks for all callers of the node, so a hand-over costs the store a few r
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours._singleton.handover import call_waiting
+from otpy._behaviours._singleton.handover import call_waiting
+from otpy._runtime._current import current
+from otpy._runtime.node import Node
 from otpy.election._requests import look_up
 from otpy.election.store import Holder, StoreElection
-from otpy.runtime._current import current
-from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit, StoreError, StoreRefused
 from otpy.terms.handover import Proof
 from otpy.terms.names import pid_from_stored

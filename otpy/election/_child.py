@@ -9,28 +9,28 @@ from collections.abc import Mapping
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._machines.supervision import Child
-from otpy.behaviours._server_loop import ForwardingLoop
-from otpy.behaviours._singleton.claims import Claim
-from otpy.behaviours._singleton.handover import decline
-from otpy.behaviours._singleton.ticks import check_interval
-from otpy.behaviours._supervision import children as _children
-from otpy.behaviours._supervision.dropped_casts import DroppedCasts
-from otpy.behaviours._ticker import UnfinishedTicks
-from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
-from otpy.behaviours.results import NoReply, Ok, Stop
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours._machines.supervision import Child
+from otpy._behaviours._server_loop import ForwardingLoop
+from otpy._behaviours._singleton.claims import Claim
+from otpy._behaviours._singleton.handover import decline
+from otpy._behaviours._singleton.ticks import check_interval
+from otpy._behaviours._supervision import children as _children
+from otpy._behaviours._supervision.dropped_casts import DroppedCasts
+from otpy._behaviours._ticker import UnfinishedTicks
+from otpy._behaviours.child_spec import ChildSpec, ElectedSpec
+from otpy._behaviours.results import NoReply, Ok, Stop
+from otpy._runtime._current import current
+from otpy._runtime._role import Role
+from otpy._runtime.counts import Dropped
+from otpy._runtime.process_state import From, behaviour_of
+from otpy._runtime.traces import TRACING
 from otpy.election._elector import LostTerm, Options
 from otpy.election._messages import Resign
 from otpy.election._reports import LOG
 from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
-from otpy.runtime._current import current
-from otpy.runtime._role import Role
-from otpy.runtime.counts import Dropped
-from otpy.runtime.process_state import From, behaviour_of
-from otpy.runtime.traces import TRACING
 from otpy.terms.errors import BadArgument, BadChildSpec
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global

@@ -22,12 +22,12 @@ from dataclasses import dataclass
 from typing import Self, cast
 
 from otpy import process
+from otpy._runtime._ending.term import Term
+from otpy._runtime.logger import logger
 from otpy._system import clocks
 from otpy._system.sockets import set_tcp_option
 from otpy.election._stand_ins import in_tests
 from otpy.election.store import Now, StoreElection, Watch
-from otpy.runtime._ending.term import Term
-from otpy.runtime.logger import logger
 from otpy.terms.errors import ProcessExit, StoreError, StoreRefused
 from otpy.terms.texts import text_of
 

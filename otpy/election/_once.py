@@ -6,10 +6,16 @@ from logging import WARNING
 from typing import Any
 
 from otpy import gen_server, node, process, task
-from otpy.behaviours._machines.supervision import Child
-from otpy.behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, STOPPED_MEANWHILE
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.behaviours.results import IGNORE, Ignore, Stop
+from otpy._behaviours._machines.supervision import Child
+from otpy._behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, STOPPED_MEANWHILE
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._behaviours.results import IGNORE, Ignore, Stop
+from otpy._runtime._current import current
+from otpy._runtime._ending.term import Term
+from otpy._runtime.arguments import check_function
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import behaviour_of
+from otpy._runtime.reports import exact_name, function_name
 from otpy.election._child import ChildCandidate, check_election
 from otpy.election._lock import LockKeeper, MayBegin, MustNotBegin, MustWait, WithLock, has_code
 from otpy.election._messages import Resign
@@ -19,12 +25,6 @@ from otpy.election.behaviour import Election, store_election
 from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
-from otpy.runtime._current import current
-from otpy.runtime._ending.term import Term
-from otpy.runtime.arguments import check_function
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import behaviour_of
-from otpy.runtime.reports import exact_name, function_name
 from otpy.terms.errors import StartError
 from otpy.terms.messages import Exit
 from otpy.terms.names import pid_from_stored

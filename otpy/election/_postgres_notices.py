@@ -5,16 +5,16 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from otpy import process
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime._role import Role
+from otpy._runtime.logger import logger
 from otpy._stores.address import Url
 from otpy._stores.postgres import is_lasting
 from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL, FOREVER
 from otpy.election._shared.listener import LONGEST_WAIT, Listener
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime._role import Role
-from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError
 
 if TYPE_CHECKING:

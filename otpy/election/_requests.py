@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import process
+from otpy._runtime._current import check_thread, current
+from otpy._runtime.logger import logger
 from otpy.election._machine import FOREVER
 from otpy.election._messages import Answer, CheckHolder
 from otpy.election._stand_ins import in_tests
 from otpy.election.store import Holder, Store, StoreElection, Watch
-from otpy.runtime._current import check_thread, current
-from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.messages import Down

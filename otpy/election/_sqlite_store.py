@@ -31,13 +31,13 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from otpy._runtime._current import check_thread
 from otpy._stores.sqlite import SqliteFile, SqliteMemory, is_locked
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election._sqlite_renewals import Renewals
 from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Unrenewed
-from otpy.runtime._current import check_thread
 from otpy.terms.errors import StoreError
 
 POLL_INTERVAL = 0.25  # seconds between a follower's attempts to get elected

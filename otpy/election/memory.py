@@ -8,6 +8,9 @@ import threading
 from dataclasses import dataclass, field
 
 from otpy import process
+from otpy._runtime._current import current
+from otpy._runtime.ports import SystemClock
+from otpy._runtime.process_state import Process
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -20,9 +23,6 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.runtime._current import current
-from otpy.runtime.ports import SystemClock
-from otpy.runtime.process_state import Process
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.values import Seconds
 

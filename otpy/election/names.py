@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from otpy import global_, pg, process
+from otpy._runtime._current import current
 from otpy.election._elector import Elections
 from otpy.election.store import (
     Acquired,
@@ -26,7 +27,6 @@ from otpy.global_ import _GlobalNames
 from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
 from otpy.global_._server import SERVER
 from otpy.pg._server import key_of
-from otpy.runtime._current import current
 from otpy.terms.errors import (
     AlreadyStarted,
     BadArgument,

@@ -16,6 +16,7 @@ from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, TypeVar
 
 from otpy import process
+from otpy._runtime.arguments import store_seconds
 from otpy.election._answers import Acquired as Acquired
 from otpy.election._answers import Blocked as Blocked
 from otpy.election._answers import Delayed as Delayed
@@ -25,7 +26,6 @@ from otpy.election._answers import Taken as Taken
 from otpy.election._answers import Undecided as Undecided
 from otpy.election._answers import Unrenewed as Unrenewed
 from otpy.election._fence.mark import Fence as Fence
-from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid

@@ -83,6 +83,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Literal, cast
 
+from otpy._runtime import _current
+from otpy._runtime._current import THREAD, current
+from otpy._runtime.arguments import check_function
 from otpy.ets._machine import Key, NoRows, OrderedRows, Row
 from otpy.ets._server import (
     NOBODY,
@@ -100,9 +103,6 @@ from otpy.ets._server import (
     take_name,
     writable,
 )
-from otpy.runtime import _current
-from otpy.runtime._current import THREAD, current
-from otpy.runtime.arguments import check_function
 from otpy.terms.errors import BadArgument, NoTable
 from otpy.terms.names import local_key
 from otpy.terms.patterns import ANY, PLAIN, Clause, Var, clauses, narrowed, row_test, selected

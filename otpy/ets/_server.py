@@ -5,17 +5,17 @@ from functools import partial
 from typing import Any, Required, TypedDict
 
 from otpy import gen_server
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords
+from otpy._behaviours.results import Ok
+from otpy._inspection.answers import Subjects
+from otpy._inspection.names import item
+from otpy._runtime._current import current
+from otpy._runtime.arguments import check_flag
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
 from otpy._system.thread_locks import RLock
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords
-from otpy.behaviours.results import Ok
 from otpy.ets._machine import TYPES, NoRows, Rows
-from otpy.inspection.answers import Subjects
-from otpy.inspection.names import item
-from otpy.runtime._current import current
-from otpy.runtime.arguments import check_flag
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, NameTaken, NoTable
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid

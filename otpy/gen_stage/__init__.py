@@ -54,9 +54,13 @@ from itertools import islice
 from typing import Any, Generic, NamedTuple, TypedDict, TypeVar, Unpack, overload
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import ClassOptions
-from otpy.behaviours._requests import waits_as
-from otpy.behaviours.results import UNSET, Next, NoReply
+from otpy._behaviours._callback_module import ClassOptions
+from otpy._behaviours._requests import waits_as
+from otpy._behaviours.results import UNSET, Next, NoReply
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_flag
+from otpy._runtime.limits import Overflow
+from otpy._runtime.logger import LOG_THREAD
 from otpy.gen_server import GenServer, cast, reply
 from otpy.gen_stage._consuming import LOG
 from otpy.gen_stage._items import GetDemand, Inform, SetDemand, SubscribeTo
@@ -81,10 +85,6 @@ from otpy.gen_stage._results import (
 )
 from otpy.gen_stage._stream import Stream
 from otpy.process import Dest
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_flag
-from otpy.runtime.limits import Overflow
-from otpy.runtime.logger import LOG_THREAD
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text

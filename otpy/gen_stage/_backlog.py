@@ -1,9 +1,9 @@
 """The lasting problem of a stage whose buffer is full, and which drops no events."""
 
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import Process
 from otpy.gen_stage._consuming import LOG
 from otpy.gen_stage._machine import Dispatcher, PartitionDispatcher
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import Process
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown
 

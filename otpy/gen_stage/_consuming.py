@@ -13,8 +13,11 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.results import UNSET, NoReply
+from otpy._behaviours._server_loop import Loop
+from otpy._behaviours.results import UNSET, NoReply
+from otpy._runtime.delivery import send_from
+from otpy._runtime.logger import logger
+from otpy._runtime.unreadable import UnreadMessage
 from otpy.gen_stage._items import (
     MORE,
     Again,
@@ -29,9 +32,6 @@ from otpy.gen_stage._machine import Dispatcher
 from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Progress, Subscribe, Subscription
 from otpy.gen_stage._subscriptions import Upstream, knows_progress, located, subscribe
 from otpy.gen_stage._unreadable import Keeps, ReadAgain, read_message
-from otpy.runtime.delivery import send_from
-from otpy.runtime.logger import logger
-from otpy.runtime.unreadable import UnreadMessage
 from otpy.terms.gaps import gap_in, readable_reason
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import is_shutdown

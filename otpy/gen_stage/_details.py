@@ -5,10 +5,10 @@ Both are read from the records of the processes, so a stage that hangs has an an
 
 from typing import Any
 
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
 from otpy.gen_stage._producing import ProducingLoop
 from otpy.gen_stage._subscriptions import Downstream, Upstream
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown

@@ -19,17 +19,17 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._internal_server import own_server
-from otpy.behaviours._sys_protocol import LEAVE
+from otpy._behaviours._internal_server import own_server
+from otpy._behaviours._sys_protocol import LEAVE
+from otpy._runtime import process_state
+from otpy._runtime._ending.deadline import WORK
+from otpy._runtime.process_state import Effects, From, Process, System, behaviour_of
 from otpy.gen_stage._consuming import LOG
 from otpy.gen_stage._items import DrainCheck
 from otpy.gen_stage._machine import NO_LIMIT
 from otpy.gen_stage._messages import Cancel, Drain, Flush
 from otpy.gen_stage._producing import ProducingLoop
 from otpy.gen_stage._subscriptions import Upstream
-from otpy.runtime import process_state
-from otpy.runtime._ending.deadline import WORK
-from otpy.runtime.process_state import Effects, From, Process, System, behaviour_of
 from otpy.terms.errors import ProcessExit
 from otpy.terms.plain import pid_text
 from otpy.terms.reasons import is_shutdown

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from otpy.behaviours._loop import OwnItem
+from otpy._behaviours._loop import OwnItem
 from otpy.gen_stage._messages import Options
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Notice

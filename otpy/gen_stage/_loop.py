@@ -16,9 +16,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from otpy import process
-from otpy.behaviours._loop import NOW, OwnItem
-from otpy.behaviours._singleton.handover import decline
-from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._behaviours._loop import NOW, OwnItem
+from otpy._behaviours._singleton.handover import decline
+from otpy._behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._inspection.answers import Subjects
+from otpy._runtime.delivery import answer
+from otpy._runtime.marks import handles_message
+from otpy._runtime.process_state import Call, Cast, From, System
+from otpy._runtime.unreadable import UnreadMessage, accept_unread
 from otpy.gen_stage._consuming import LOG, Role
 from otpy.gen_stage._details import stage
 from otpy.gen_stage._draining import DrainingLoop
@@ -52,11 +57,6 @@ from otpy.gen_stage._messages import (
 from otpy.gen_stage._results import Consumer, Emit, Manual, Producer, ProducerConsumer
 from otpy.gen_stage._subscriptions import Upstream
 from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain, ReadAgain
-from otpy.inspection.answers import Subjects
-from otpy.runtime.delivery import answer
-from otpy.runtime.marks import handles_message
-from otpy.runtime.process_state import Call, Cast, From, System
-from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.handover import proof_of
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid

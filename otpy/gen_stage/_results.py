@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, TypeVar, over
 
 import msgspec
 
-from otpy.behaviours.results import UNSET, NoReply, Ok
+from otpy._behaviours.results import UNSET, NoReply, Ok
+from otpy._runtime.arguments import check_flag
 from otpy.gen_stage._machine import (
     NO_LIMIT,
     BroadcastDispatcher,
@@ -14,7 +15,6 @@ from otpy.gen_stage._machine import (
     Keep,
 )
 from otpy.gen_stage._options import subscriptions
-from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, is_whole

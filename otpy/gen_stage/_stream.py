@@ -7,7 +7,19 @@ from operator import length_hint
 from typing import Any, Generic, NoReturn, Self, TypeVar
 
 from otpy import process
-from otpy.behaviours._closing import ClosingIterator
+from otpy._behaviours._closing import ClosingIterator
+from otpy._runtime import waiting
+from otpy._runtime._current import (
+    TASK_PROCESS,
+    current,
+    current_for_blocking,
+    current_or_none,
+    running_loop,
+)
+from otpy._runtime._default import surrounding_node
+from otpy._runtime.process_state import Process
+from otpy._runtime.tasks import become_process, run_sync
+from otpy._runtime.unreadable import UnreadMessage, accept_unread
 from otpy.gen_stage._items import Again, SubscribeTo
 from otpy.gen_stage._messages import (
     Ask,
@@ -22,18 +34,6 @@ from otpy.gen_stage._messages import (
 )
 from otpy.gen_stage._subscriptions import Upstream, located, subscribe
 from otpy.gen_stage._unreadable import Keeps, read_message
-from otpy.runtime import waiting
-from otpy.runtime._current import (
-    TASK_PROCESS,
-    current,
-    current_for_blocking,
-    current_or_none,
-    running_loop,
-)
-from otpy.runtime._default import surrounding_node
-from otpy.runtime.process_state import Process
-from otpy.runtime.tasks import become_process, run_sync
-from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.errors import BadArgument, CallExit, ReceiveTimeout, WouldBlockLoop
 from otpy.terms.messages import Down
 from otpy.terms.pid import Ref

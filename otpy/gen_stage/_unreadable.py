@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 
 from otpy import process
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
+from otpy._runtime.unreadable import CAUSES_AT_ONCE, RETRY_INTERVAL, Unread, UnreadMessage
 from otpy.gen_stage._machine import Intake
 from otpy.gen_stage._messages import Ask, Cancel, Closed, Events, Leave, Subscribe, Subscription
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
-from otpy.runtime.unreadable import CAUSES_AT_ONCE, RETRY_INTERVAL, Unread, UnreadMessage
 from otpy.terms.gaps import Gap, filled, gap_in, readable_reason
 from otpy.terms.messages import Notice
 from otpy.terms.pid import Ref

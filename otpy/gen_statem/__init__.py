@@ -87,17 +87,20 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, ClassVar, Generic, Literal, NoReturn, TypeVar, Unpack, get_args, overload
 
 from otpy import gen_server
-from otpy.behaviours import _calls
-from otpy.behaviours._callback_module import (
+from otpy._behaviours import _calls
+from otpy._behaviours._callback_module import (
     CallbackModule,
     ClassOptions,
     CodeChangeRefused,
     successor,
 )
-from otpy.behaviours._rebinding import judged
-from otpy.behaviours._requests import Untyped, check_response, send_request, waits_as
-from otpy.behaviours._start import check_not_async, entered, start_and_wait
-from otpy.behaviours.results import IGNORE, Ignore
+from otpy._behaviours._rebinding import judged
+from otpy._behaviours._requests import Untyped, check_response, send_request, waits_as
+from otpy._behaviours._start import check_not_async, entered, start_and_wait
+from otpy._behaviours.results import IGNORE, Ignore
+from otpy._runtime._current import current_for_blocking
+from otpy._runtime.arguments import check_flag
+from otpy._runtime.limits import Overflow, limit_options
 from otpy.gen_server import (
     Request,
     RequestId,
@@ -150,9 +153,6 @@ from otpy.gen_statem._machines.types import (
     UpdateTimeout,
 )
 from otpy.process import Dest
-from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_flag
-from otpy.runtime.limits import Overflow, limit_options
 from otpy.terms.errors import BadArgument, CallExit, with_request
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL

@@ -15,10 +15,21 @@ from typing import Any, assert_never
 import msgspec
 
 from otpy import gen_server
-from otpy.behaviours import _sys_protocol
-from otpy.behaviours._callback_module import CallbackModule, instance_of
-from otpy.behaviours._loop import NOW, BehaviourLoop
-from otpy.behaviours.results import Ignore
+from otpy._behaviours import _sys_protocol
+from otpy._behaviours._callback_module import CallbackModule, instance_of
+from otpy._behaviours._loop import NOW, BehaviourLoop
+from otpy._behaviours.results import Ignore
+from otpy._runtime.marks import handles_message
+from otpy._runtime.process_state import (
+    Call,
+    Cast,
+    From,
+    System,
+    Timed,
+    TracedCall,
+    TracedCast,
+)
+from otpy._runtime.traces import handled
 from otpy.gen_statem._machines import types as types
 from otpy.gen_statem._machines.engine import (
     Answer,
@@ -30,17 +41,6 @@ from otpy.gen_statem._machines.engine import (
     Terminate,
 )
 from otpy.gen_statem._machines.types import Event
-from otpy.runtime.marks import handles_message
-from otpy.runtime.process_state import (
-    Call,
-    Cast,
-    From,
-    System,
-    Timed,
-    TracedCall,
-    TracedCast,
-)
-from otpy.runtime.traces import handled
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref

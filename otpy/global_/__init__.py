@@ -97,8 +97,18 @@ from pathlib import Path
 from typing import Any, Literal
 
 from otpy import gen_server, process
-from otpy.behaviours._supervision.stop_limits import await_ends
-from otpy.distribution.codec import encode, function_text
+from otpy._behaviours._supervision.stop_limits import await_ends
+from otpy._distribution.codec import encode, function_text
+from otpy._inspection.answers import Subjects
+from otpy._inspection.names import item
+from otpy._runtime import nodes
+from otpy._runtime._current import check_may_wait, current, current_or_none
+from otpy._runtime._default import check_node
+from otpy._runtime._role import note_global_name
+from otpy._runtime.dead_pids import DeadPids
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.reports import shown_process
 from otpy.global_ import _kinship
 from otpy.global_._lease import (
     LEASE_TIME,
@@ -127,16 +137,6 @@ from otpy.global_._machines.names import (
 )
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.global_._server import SERVER, NameServer, server_of
-from otpy.inspection.answers import Subjects
-from otpy.inspection.names import item
-from otpy.runtime import nodes
-from otpy.runtime._current import check_may_wait, current, current_or_none
-from otpy.runtime._default import check_node
-from otpy.runtime._role import note_global_name
-from otpy.runtime.dead_pids import DeadPids
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.reports import shown_process
 from otpy.terms.defaults import NAMES_PER_MINUTE
 from otpy.terms.errors import (
     BadArgument,

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any, Final, Protocol
 
+from otpy._runtime._ending.term import is_task_stopped
 from otpy.global_._machines.lease import stop_margin
-from otpy.runtime._ending.term import is_task_stopped
 
 
 class NoToken(Enum):

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from otpy import erpc
-from otpy.distribution.codec.naming import former_names, module_name
-from otpy.inspection.answers import answer
-from otpy.runtime.node import Node
-from otpy.runtime.reports import class_of, stands_for_another
+from otpy._distribution.codec.naming import former_names, module_name
+from otpy._inspection.answers import answer
+from otpy._runtime.node import Node
+from otpy._runtime.reports import class_of, stands_for_another
 from otpy.terms.errors import OtpyError
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown

@@ -8,7 +8,11 @@ server process in ``_lease_server.py``. Users call the functions as ``global_.le
 from typing import Any, Literal, Protocol
 
 from otpy import gen_server
-from otpy.distribution.codec import encode_released
+from otpy._distribution.codec import encode_released
+from otpy._runtime._current import check_may_wait, current
+from otpy._runtime._role import note_global_name
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy.global_ import _base_lease
 from otpy.global_._base_lease import NO_TOKEN as NO_TOKEN
 from otpy.global_._base_lease import NoToken as NoToken
@@ -17,10 +21,6 @@ from otpy.global_._lease_server import LeaseRestarter
 from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
 from otpy.global_._machines.lease import HOLDING, stop_margin
 from otpy.global_._machines.lease_holders import Holders
-from otpy.runtime._current import check_may_wait, current
-from otpy.runtime._role import note_global_name
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
 from otpy.terms.defaults import LEASE_TIME as LEASE_TIME
 from otpy.terms.errors import BadArgument, CallExit, NotDistributed, NotRegistered, QuorumError
 from otpy.terms.names import NODE_EXPECTED, At, Global, is_node_name

@@ -21,6 +21,10 @@ from typing import Any, Protocol, assert_never
 import msgspec
 
 from otpy import gen_server, process
+from otpy._runtime._current import current
+from otpy._runtime._ending.term import check_holder
+from otpy._runtime.logger import logger
+from otpy._runtime.process_state import From
 from otpy.global_._lease_store import LeaseStore, StoredLeases
 from otpy.global_._machines.lease import (
     HOLDING,
@@ -37,10 +41,6 @@ from otpy.global_._machines.lease_holders import Holders
 from otpy.global_._machines.lease_messages import Quorum
 from otpy.global_._machines.names import Freed
 from otpy.global_._vacancies import Vacancies
-from otpy.runtime._current import current
-from otpy.runtime._ending.term import check_holder
-from otpy.runtime.logger import logger
-from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import NameFree
 from otpy.terms.names import At

@@ -9,17 +9,17 @@ from collections.abc import Callable
 from typing import Any, assert_never
 
 from otpy import gen_server, process
-from otpy.behaviours.results import NoReply, Ok
+from otpy._behaviours.results import NoReply, Ok
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.process_state import From
+from otpy._runtime.unreadable import UnreadMessage, accept_unread
 from otpy.gen_server import GenServer
 from otpy.global_._lease_candidates import NEVER, SERVER, Candidates, Service, held
 from otpy.global_._lease_store import StoredLeases
 from otpy.global_._machines.lease import HOLDING
 from otpy.global_._machines.lease_granter import Drop, Effects, Granter, Record, Send, Write
 from otpy.global_._machines.lease_messages import Ask, Propose, Quorum, Release, read
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.process_state import From
-from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.errors import BadArgument, StartError
 from otpy.terms.gaps import readable_reason
 from otpy.terms.messages import Down, Exit, NameFree, NodeDown, NodeUp

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
+from otpy._distribution.codec import decode, encode_key, encode_released
+from otpy._distribution.codec.format import BIG
+from otpy._distribution.file_lock import FileLock
+from otpy._runtime.arguments import checked_path
 from otpy._system.files import make_folder, remove_file, replace_file, sync_file, sync_folder
-from otpy.distribution.codec import decode, encode_key, encode_released
-from otpy.distribution.codec.format import BIG
-from otpy.distribution.file_lock import FileLock
 from otpy.global_._machines.lease_granter import Record
-from otpy.runtime.arguments import checked_path
 from otpy.terms.errors import NodeError
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole

@@ -8,8 +8,15 @@ from typing import Any, Protocol
 import msgspec
 
 from otpy import gen_server, process
-from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.distribution.codec import function_of
+from otpy._behaviours.results import NoReply, Ok, Reply
+from otpy._distribution.codec import function_of
+from otpy._runtime._current import current
+from otpy._runtime._ending.term import check_holder
+from otpy._runtime.connections import SessionUp
+from otpy._runtime.logger import LOG_THREAD, logger
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import From
+from otpy._runtime.unreadable import UnreadMessage, accept_unread
 from otpy.gen_server import GenServer
 from otpy.global_._machines import locks as global_locks
 from otpy.global_._machines.locks import GiveBack, Locks, TableEvent, Take
@@ -33,13 +40,6 @@ from otpy.global_._machines.names import (
     registration_of,
 )
 from otpy.global_._machines.rate_alarm import RateAlarm
-from otpy.runtime._current import current
-from otpy.runtime._ending.term import check_holder
-from otpy.runtime.connections import SessionUp
-from otpy.runtime.logger import LOG_THREAD, logger
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import From
-from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.errors import NotDistributed, NotSendable
 from otpy.terms.gaps import readable_reason
 from otpy.terms.messages import Down, NameFree, NodeDown, Response

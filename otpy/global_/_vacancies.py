@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.global_._machines.lease import Candidate
 from otpy.global_._machines.lease_messages import CROWDED, MISCONFIGURATIONS, OTHER_LEASE, Refused
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 from otpy.terms.plain import name_text
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.runtime.node import Node
+    from otpy._runtime.node import Node
 
 LOG = logger("otpy.global")
 TAKEOVER_LEASES = 3  # the longest takeover, in leases; a longer vacancy is a problem

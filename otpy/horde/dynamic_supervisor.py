@@ -62,12 +62,16 @@ from types import EllipsisType
 from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 
 from otpy import gen_server
+from otpy._behaviours._machines.supervision import check_intensity, wrong_flag
+from otpy._behaviours._supervision.children import ChildCount, ChildInfo
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, check_keys, keywords
+from otpy._crdt.values import stored_key
+from otpy._distribution.codec import DecodeError, decode
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_flag, check_timeout
+from otpy._runtime.node import Node
+from otpy._runtime.signatures import signature
 from otpy._stores.address import Url
-from otpy.behaviours._machines.supervision import check_intensity, wrong_flag
-from otpy.behaviours._supervision.children import ChildCount, ChildInfo
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, keywords
-from otpy.crdt.values import stored_key
-from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
 from otpy.horde._api.elixir_options import check_members, check_ported
@@ -85,10 +89,6 @@ from otpy.horde._routing.addresses import GATEWAY, start_on_demand
 from otpy.horde._storage.table import FrameworkStore, table_at
 from otpy.horde._storage.turns import STORE_CONCURRENCY
 from otpy.horde._tools.questions import add_questions
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_flag, check_timeout
-from otpy.runtime.node import Node
-from otpy.runtime.signatures import signature
 from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME

@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from otpy.crdt.values import stored_key
+from otpy._crdt.values import stored_key
+from otpy._runtime._current import current
 from otpy.election._elector import Elections
 from otpy.election.store import (
     Acquired,
@@ -18,7 +19,6 @@ from otpy.election.store import (
 )
 from otpy.horde import registry
 from otpy.horde._registry.server import ELECTION
-from otpy.runtime._current import current
 from otpy.terms.errors import NotRegistered, StoreRefused
 from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid

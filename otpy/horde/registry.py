@@ -46,9 +46,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Literal, Required, TypedDict
 
 from otpy import gen_server, process
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
-from otpy.crdt.values import loaded, stored, stored_key
-from otpy.distribution.codec import DecodeError
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, keywords
+from otpy._crdt.values import loaded, stored, stored_key
+from otpy._distribution.codec import DecodeError
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_function
+from otpy._runtime.node import Node
 from otpy.horde._api.elixir_options import check_members, check_ported
 from otpy.horde._children._machines.entries import claim
 from otpy.horde._children.local_child import ChildName, local_child_of
@@ -62,9 +65,6 @@ from otpy.horde._registry.server import (
     is_election,
 )
 from otpy.registry._server import options as checked_options
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_function
-from otpy.runtime.node import Node
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import Via, local_key
 from otpy.terms.patterns import ANY, Clause, Var, clauses, selected, value_test
@@ -90,7 +90,7 @@ MISSING: Any = object()
 scope = "node"
 waits = False
 # A process that takes a name here begins a term, as a singleton does.
-# ``behaviours/_singleton/standby.py`` decides which processes wait for a name that is taken.
+# ``_behaviours/_singleton/standby.py`` decides which processes wait for a name that is taken.
 _otpy_spans_nodes = True
 
 

@@ -44,14 +44,14 @@ from prometheus_client.core import (
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from otpy.inspection.web_server import server_id
+from otpy._inspection.web_server import server_id
+from otpy._runtime._current import current, current_or_none, may_wait, shares_thread
+from otpy._runtime._default import default_or_none
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.node import Node
 from otpy.metrics._collector import LOG, METRICS, Metrics
 from otpy.metrics._series import Series
 from otpy.metrics._workers import Plain, Workers, merged, plain
-from otpy.runtime._current import current, current_or_none, may_wait, shares_thread
-from otpy.runtime._default import default_or_none
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument
 
 # Relies on internals of prometheus-client: a registry's ``_collector_to_names``. If that attribute

@@ -5,16 +5,16 @@ from itertools import islice
 from typing import Any
 
 import otpy
-from otpy.behaviours._internal_server import supervises
-from otpy.behaviours._machines.supervision import Child, Restarts
-from otpy.behaviours._supervision.children import about_child
-from otpy.inspection.answers import Subjects, TaskLoad
-from otpy.inspection.rows import living
-from otpy.inspection.statistics import totals
+from otpy._behaviours._internal_server import supervises
+from otpy._behaviours._machines.supervision import Child, Restarts
+from otpy._behaviours._supervision.children import about_child
+from otpy._inspection.answers import Subjects, TaskLoad
+from otpy._inspection.rows import living
+from otpy._inspection.statistics import totals
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import behaviour_of
 from otpy.metrics._series import Metric, Series
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import behaviour_of
 from otpy.terms.errors import NodeError
 from otpy.terms.names import Global
 from otpy.terms.plain import class_name, name_text, reason_text

@@ -12,10 +12,10 @@ from typing import Any
 from prometheus_client import Metric as Family
 
 from otpy import erpc
+from otpy._inspection.cluster import Cluster
+from otpy._runtime.node import Node
 from otpy._system import clocks
-from otpy.inspection.cluster import Cluster
 from otpy.metrics._collector import LOG
-from otpy.runtime.node import Node
 from otpy.terms.errors import NodeError, RemoteError, RemoteTimeout
 from otpy.terms.pid import Creation
 

@@ -7,7 +7,7 @@ has failed to answer, and each can tell "there is none" from "none was found".
 from collections.abc import Iterable
 from typing import Any
 
-from otpy.inspection.cluster import Answer
+from otpy._inspection.cluster import Answer
 from otpy.observer.poller import ClusterPoller
 
 SILENT = "silent"

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from otpy.inspection._key_labels import key_from
-from otpy.inspection._stored import merged_stored
+from otpy._inspection._key_labels import key_from
+from otpy._inspection._stored import merged_stored
 from otpy.observer._poll import Poll
 from otpy.observer.event_texts import describe_event
 from otpy.observer.texts import node_of, short_node

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from otpy.inspection._saved_tasks import (
+from otpy._inspection._saved_tasks import (
     STATES,
     TROUBLED,
     HordeTasks,

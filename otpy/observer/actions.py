@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy.inspection.actions import LEVELS
+from otpy._inspection.actions import LEVELS
 from otpy.observer._tasks_page import change_tasks
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.texts import node_of

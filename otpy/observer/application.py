@@ -15,10 +15,12 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from otpy._distribution._listing import cluster_options
+from otpy._distribution.cookie import cookie_of
+from otpy._inspection.cluster import Cluster, inspecting
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy.discovery import Opens, Strategy
-from otpy.distribution._listing import cluster_options
-from otpy.distribution.cookie import cookie_of
-from otpy.inspection.cluster import Cluster, inspecting
 from otpy.observer import actions, pages
 from otpy.observer.headers import SAFE
 from otpy.observer.link import is_foreign
@@ -28,8 +30,6 @@ from otpy.observer.poller import POLL_INTERVAL, ClusterPoller
 from otpy.observer.streams import Stopping, message, stream, unless_stopped
 from otpy.observer.threads import begin
 from otpy.observer.tracing import Trace
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument, OtpyError
 from otpy.terms.texts import shown
 

@@ -20,12 +20,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from otpy._distribution.mesh import Mesh
+from otpy._inspection.cluster import Answer, Cluster
+from otpy._runtime.events import MAX_EVENTS
 from otpy._system import clocks
-from otpy.distribution.mesh import Mesh
-from otpy.inspection.cluster import Answer, Cluster
 from otpy.observer.texts import node_of
 from otpy.observer.threads import begin
-from otpy.runtime.events import MAX_EVENTS
 
 POLL_INTERVAL = 2.0  # seconds between two polls of a page
 MAX_ANSWER_AGE = 0.9 * POLL_INTERVAL  # seconds for which an answer serves other pages

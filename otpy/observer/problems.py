@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from otpy.inspection.merging import disputed, hangs, held_twice, lost, unconnected_pairs
-from otpy.inspection.overview import GRACEFUL
+from otpy._inspection.merging import disputed, hangs, held_twice, lost, unconnected_pairs
+from otpy._inspection.overview import GRACEFUL
+from otpy._runtime.problems import NUMBER
 from otpy.observer.texts import duration, listed, number, short_node, short_pid
-from otpy.runtime.problems import NUMBER
 
 Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # the maximum number of warnings to show

@@ -8,9 +8,9 @@ from typing import Any
 
 import uvicorn
 
-from otpy.distribution._machines.dialing import MAX_PORT
-from otpy.distribution.cookie import stored_cookie
-from otpy.inspection.cluster import inspecting
+from otpy._distribution._machines.dialing import MAX_PORT
+from otpy._distribution.cookie import stored_cookie
+from otpy._inspection.cluster import inspecting
 from otpy.observer.application import Observer
 from otpy.observer.link import TokenCheck, is_loopback
 from otpy.observer.permissions import check_actions

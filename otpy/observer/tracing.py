@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import process
-from otpy.inspection.cluster import receive_trace
+from otpy._inspection.cluster import receive_trace
 from otpy.observer.actions import named, why_out_of_reach
 from otpy.observer.poller import ClusterPoller
 from otpy.terms.pid import Pid

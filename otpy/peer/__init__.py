@@ -91,11 +91,11 @@ from types import ModuleType
 from typing import Any, overload
 
 from otpy import gen_server, process
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._behaviours.isolation import check_max_memory
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_function, check_seconds
 from otpy._system.forks import require_fork
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.behaviours.isolation import check_max_memory
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, RemoteError, RemoteTimeout
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown

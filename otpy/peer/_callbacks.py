@@ -8,10 +8,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours._callback_module import instance_of
-from otpy.behaviours._methods import MethodCall, call_method, cast_method
-from otpy.behaviours.results import IGNORE, UNSET, NoReply, Ok, Reply, Stop
-from otpy.distribution.codec import DecodeError
+from otpy._behaviours._callback_module import instance_of
+from otpy._behaviours._methods import MethodCall, call_method, cast_method
+from otpy._behaviours.results import IGNORE, UNSET, NoReply, Ok, Reply, Stop
+from otpy._distribution.codec import DecodeError
 from otpy.peer import _output
 from otpy.peer._conversation import Conversation, Handler, Result
 from otpy.peer._wire import NOTHING, Packed, or_text, pack

@@ -22,7 +22,8 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution.codec import DecodeError
+from otpy._distribution.codec import DecodeError
+from otpy._runtime.signal_handlers import raise_if_from_handler
 from otpy.peer._context import trace
 from otpy.peer._conversation import (
     ABANDONED,
@@ -38,7 +39,6 @@ from otpy.peer._conversation import (
 )
 from otpy.peer._reentrant_wire import ReentrantWire
 from otpy.peer._wire import NOTHING, Frame, Packed, frame_of
-from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:

@@ -6,15 +6,15 @@ The child starts the program, passes a stop on, and reports the end (``_command_
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from otpy._behaviours.isolation import StopSignal
+from otpy._runtime._current import current
+from otpy._runtime._role import Role
+from otpy._runtime.node import Node
+from otpy._runtime.threads import ThreadProcess
 from otpy._system import descendants
 from otpy._system.signals import described
-from otpy.behaviours.isolation import StopSignal
 from otpy.peer._program import LOG, Program, Programs
 from otpy.peer._wire import pack
-from otpy.runtime._current import current
-from otpy.runtime._role import Role
-from otpy.runtime.node import Node
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
 
 USE_EXEC = "if it is a script, start its program with exec, because a shell passes no signal on"

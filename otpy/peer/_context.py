@@ -7,10 +7,10 @@ from contextvars import Context, ContextVar, copy_context
 from functools import cache, lru_cache, partial
 from typing import Any
 
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.logger import logger
 from otpy.peer._pickling import Made, imported, or_else
 from otpy.peer._wire import or_text
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.logger import logger
 from otpy.terms.values import type_of
 
 # Relies on internals of structlog: the prefix of its context variables. If the prefix changes,

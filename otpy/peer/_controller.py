@@ -5,16 +5,16 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours._internal_server import InternalServer, as_request
-from otpy.behaviours.results import NoReply, Ok, Reply, Stop
-from otpy.distribution.codec import DecodeError, encode
+from otpy._behaviours._internal_server import InternalServer, as_request
+from otpy._behaviours.results import NoReply, Ok, Reply, Stop
+from otpy._distribution.codec import DecodeError, encode
+from otpy._runtime._current import current
+from otpy._runtime._default import default_node, set_default_node
+from otpy._runtime.process_state import From
+from otpy._runtime.reports import reason_of
+from otpy._runtime.threads import ThreadProcess
 from otpy.peer._program import LOG, Program
 from otpy.peer._wire import Packed, pack
-from otpy.runtime._current import current
-from otpy.runtime._default import default_node, set_default_node
-from otpy.runtime.process_state import From
-from otpy.runtime.reports import reason_of
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NotSendable, ProcessExit, StartError
 from otpy.terms.reasons import Crash
@@ -125,7 +125,7 @@ def _boot(name: str | None, modules: list[str], options: dict[str, Any]) -> None
     for module in modules:
         importlib.import_module(module)
     if name is not None:
-        from otpy.cluster.start import start_node
+        from otpy._cluster.start import start_node
 
         set_default_node(start_node(name, **options))
 

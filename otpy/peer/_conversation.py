@@ -24,11 +24,11 @@ from typing import Any, Self
 
 import msgspec
 
+from otpy._runtime.process_state import Undo
+from otpy._runtime.reports import function_name
 from otpy.peer._context import in_trace, trace
 from otpy.peer._pickling import imported
 from otpy.peer._wire import NOTHING, Frame, Packed, Wire, pack
-from otpy.runtime.process_state import Undo
-from otpy.runtime.reports import function_name
 from otpy.terms.errors import NotSendable, OtpyError, ProcessExit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import Crash

@@ -18,14 +18,14 @@ from weakref import WeakSet
 
 import otpy
 from otpy import process
+from otpy._runtime import waiting
+from otpy._runtime._current import running_task
+from otpy._runtime._wakeups import Wakeup
+from otpy._runtime.arguments import check_timeout
+from otpy._runtime.offload import Pool
 from otpy.peer._child_end import Access, ChildEnd, Loan
 from otpy.peer._conversation import Abandoned
 from otpy.peer._wire import NOTHING
-from otpy.runtime import waiting
-from otpy.runtime._current import running_task
-from otpy.runtime._wakeups import Wakeup
-from otpy.runtime.arguments import check_timeout
-from otpy.runtime.offload import Pool
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.pid import Pid
 

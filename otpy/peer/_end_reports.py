@@ -4,12 +4,12 @@ import logging
 import os
 from collections.abc import Sequence
 
+from otpy._runtime.logger import logger
+from otpy._runtime.process_state import Process
+from otpy._runtime.reports import called, facts, note_crash, shown_reason, unless_debug, with_report
 from otpy._system.signals import described, fault_signals
 from otpy.peer._fork_client import Ending
 from otpy.peer._sweeps import Survivor, survivors_text
-from otpy.runtime.logger import logger
-from otpy.runtime.process_state import Process
-from otpy.runtime.reports import called, facts, note_crash, shown_reason, unless_debug, with_report
 from otpy.terms.reasons import Crash
 from otpy.terms.secrets import redacted
 

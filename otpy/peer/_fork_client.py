@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
-from otpy.behaviours.isolation import pinned, pinned_file, require_python
+from otpy._behaviours.isolation import pinned, pinned_file, require_python
 from otpy.peer._sweeps import Survivor
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 

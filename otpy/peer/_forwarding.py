@@ -18,19 +18,19 @@ from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, NoReturn, cast, get_args
 
 import otpy
-from otpy.distribution.codec import DecodeError
+from otpy._distribution.codec import DecodeError
+from otpy._runtime import _default
+from otpy._runtime._current import current, current_or_none
+from otpy._runtime.delivery import answer_call
+from otpy._runtime.mailbox import end_position
+from otpy._runtime.process_state import RECEIVE, Call, Cast, System
+from otpy._runtime.signal_handlers import is_in_handler
+from otpy._runtime.signatures import annotations, signature
+from otpy._runtime.threads import ThreadProcess
 from otpy.peer._conversation import Conversation, Handler, Lent, Proxy, Result, Side
 from otpy.peer._loading import IMPORTING, Unguarded
 from otpy.peer._pickling import is_handle
 from otpy.peer._wire import NOTHING, Packed, pack
-from otpy.runtime import _default
-from otpy.runtime._current import current, current_or_none
-from otpy.runtime.delivery import answer_call
-from otpy.runtime.mailbox import end_position
-from otpy.runtime.process_state import RECEIVE, Call, Cast, System
-from otpy.runtime.signal_handlers import is_in_handler
-from otpy.runtime.signatures import annotations, signature
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.patterns import is_constant
 from otpy.terms.signals import CancelCallSignal, From

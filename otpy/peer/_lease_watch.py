@@ -4,10 +4,10 @@ import time
 from collections.abc import Callable
 from math import inf
 
+from otpy._runtime._ending.origins import outwards
+from otpy._runtime._ending.term import may_work
+from otpy._runtime.process_state import Process
 from otpy._system import clocks
-from otpy.runtime._ending.origins import outwards
-from otpy.runtime._ending.term import may_work
-from otpy.runtime.process_state import Process
 
 CHECKS = 10  # checks for a renewal in the time that is left of a lease
 SHORTEST_CHECK = 0.02  # seconds between two checks whether a lease has been renewed

@@ -13,14 +13,14 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from otpy._behaviours.isolation import pinned_file
+from otpy._distribution.codec import DecodeError
+from otpy._runtime.framework import has_django_settings
 from otpy._system.thread_locks import RLock
-from otpy.behaviours.isolation import pinned_file
-from otpy.distribution.codec import DecodeError
 from otpy.peer import _output, _surroundings
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result
 from otpy.peer._pickling import loaded
 from otpy.peer._wire import Packed, pack
-from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import ProcessExit
 from otpy.terms.reasons import Crash
 

@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from otpy._distribution.codec import PLAIN
+from otpy._runtime.logger import HOOKS, is_enabled
+from otpy._runtime.signal_handlers import raise_if_from_handler
 from otpy._system.journal import print_to_stderr
-from otpy.distribution.codec import PLAIN
 from otpy.peer._conversation import MAIN_IN_CHILD, described, rebuilt
 from otpy.peer._pickling import Made, or_else
 from otpy.peer._wire import Packed, pack
-from otpy.runtime.logger import HOOKS, is_enabled
-from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 

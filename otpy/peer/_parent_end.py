@@ -10,6 +10,9 @@ from typing import Any
 
 import msgspec
 
+from otpy._runtime._current import THREAD, current
+from otpy._runtime.process_state import Interrupted, Undo
+from otpy._runtime.threads import ThreadProcess
 from otpy.peer._context import trace
 from otpy.peer._conversation import (
     ABANDONED,
@@ -25,9 +28,6 @@ from otpy.peer._conversation import (
     rebuilt,
 )
 from otpy.peer._wire import NOTHING, Frame, Packed
-from otpy.runtime._current import THREAD, current
-from otpy.runtime.process_state import Interrupted, Undo
-from otpy.runtime.threads import ThreadProcess
 
 
 class _Request(msgspec.Struct):

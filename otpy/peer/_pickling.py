@@ -22,14 +22,14 @@ from types import (
 )
 from typing import Any
 
+from otpy._distribution.codec import MIN_SEPARATE_BYTES, Form, Packing, Unpacking, refusal
+from otpy._distribution.codec.format import PART, Unfit, read
+from otpy._distribution.codec.layouts import Layout
+from otpy._runtime._current import ends_caller
+from otpy._runtime.scheduler import yield_if_user_green
+from otpy._runtime.signal_handlers import raise_if_from_handler
 from otpy._system.dates import date, datetime
 from otpy._system.frozen_time import may_be_frozen, original, unfrozen
-from otpy.distribution.codec import MIN_SEPARATE_BYTES, Form, Packing, Unpacking, refusal
-from otpy.distribution.codec.format import PART, Unfit, read
-from otpy.distribution.codec.layouts import Layout
-from otpy.runtime._current import ends_caller
-from otpy.runtime.scheduler import yield_if_user_green
-from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.data_class import is_dataclass
 from otpy.terms.texts import text_of
 from otpy.terms.values import INFINITE, is_tuple, type_of

@@ -21,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from otpy._runtime.signal_handlers import raise_if_from_handler
 from otpy._system.sockets import NO_SIGPIPE
 from otpy.peer._wire import (
     FD_ROOM_BYTES,
@@ -37,7 +38,6 @@ from otpy.peer._wire import (
     frame_of,
     plain_frame,
 )
-from otpy.runtime.signal_handlers import raise_if_from_handler
 
 # Relies on internals of CPython: the instructions at which it runs signal handlers. If these
 # change, a handler may corrupt a frame. Check with tests/peer/test_signal_handlers.py.

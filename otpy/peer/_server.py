@@ -13,27 +13,27 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from otpy.behaviours._callback_module import CodeChangeRefused
-from otpy.behaviours._internal_server import own_server, refuse
-from otpy.behaviours._server_loop import ForwardingLoop
-from otpy.behaviours._singleton.handover import decline
-from otpy.behaviours.isolation import shutdown_of
-from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
-from otpy.distribution.codec import DecodeError
+from otpy._behaviours._callback_module import CodeChangeRefused
+from otpy._behaviours._internal_server import own_server, refuse
+from otpy._behaviours._server_loop import ForwardingLoop
+from otpy._behaviours._singleton.handover import decline
+from otpy._behaviours.isolation import shutdown_of
+from otpy._behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._distribution.codec import DecodeError
+from otpy._runtime._current import current, may_wait
+from otpy._runtime.delivery import answer_call
+from otpy._runtime.limits import limit_of
+from otpy._runtime.logger import logger
+from otpy._runtime.mailbox import Sealed
+from otpy._runtime.marks import handles_message
+from otpy._runtime.offload import blocking
+from otpy._runtime.process_state import Call, Cast, From, Process, System, Timed
+from otpy._runtime.reports import MAX_TEXT, called
+from otpy._runtime.threads import ThreadProcess
 from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
 from otpy.peer._program import PATIENCE, Program, StartLimit
 from otpy.peer._wire import NOTHING, Packed, Text, or_text, pack
-from otpy.runtime._current import current, may_wait
-from otpy.runtime.delivery import answer_call
-from otpy.runtime.limits import limit_of
-from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import Sealed
-from otpy.runtime.marks import handles_message
-from otpy.runtime.offload import blocking
-from otpy.runtime.process_state import Call, Cast, From, Process, System, Timed
-from otpy.runtime.reports import MAX_TEXT, called
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import NotSendable, ProcessExit, StartError
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid

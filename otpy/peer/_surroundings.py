@@ -9,14 +9,14 @@ from importlib import import_module
 from itertools import pairwise
 from typing import Any
 
+from otpy._behaviours.isolation import pinned
+from otpy._runtime._django_tests import has_test_environment, overridden_names, present_settings
+from otpy._runtime.logger import logger
 from otpy._system import inherited
 from otpy._system.kernel import granted_cpus
 from otpy._system.processes import rights
-from otpy.behaviours.isolation import pinned
 from otpy.peer._conversation import Conversation, Result
 from otpy.peer._wire import Packed, pack
-from otpy.runtime._django_tests import has_test_environment, overridden_names, present_settings
-from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
 
 BLAS = b"OMP_NUM_THREADS OPENBLAS_NUM_THREADS MKL_NUM_THREADS VECLIB_MAXIMUM_THREADS".split()

@@ -10,10 +10,10 @@ import threading
 from contextlib import suppress
 from typing import Any
 
+from otpy._runtime.logger import logger
 from otpy.peer import _output
 from otpy.peer._fork_server import IGNORED, LAST_SIGNAL, do_nothing
 from otpy.peer._stop_signal import StopHandler
-from otpy.runtime.logger import logger
 
 # Relies on internals of CPython: ``atexit._run_exitfuncs``, ``threading._shutdown``,
 # ``gc.get_objects``, and C's ``fflush``. If these change, a child ends without running its exit

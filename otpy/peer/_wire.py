@@ -17,12 +17,12 @@ from typing import Any, cast
 
 import msgspec
 
+from otpy._distribution.codec import PLAIN, SIMPLE, DecodeError, decoding, encode_apart, write
+from otpy._distribution.codec.format import read
+from otpy._runtime.signal_handlers import raise_if_from_handler
 from otpy._system.shared_memory import unnamed_file
 from otpy._system.sockets import NO_SIGPIPE
-from otpy.distribution.codec import PLAIN, SIMPLE, DecodeError, decoding, encode_apart, write
-from otpy.distribution.codec.format import read
 from otpy.peer._pickling import Find, Pickle, dump, imported, loaded, or_else, unpacked
-from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.errors import NotSendable
 from otpy.terms.texts import is_heavy, shown
 from otpy.terms.values import type_of

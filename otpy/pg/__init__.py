@@ -28,7 +28,11 @@ from functools import partial
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours.child_spec import ChildSpec
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime._current import check_may_wait, current, ends_caller
+from otpy._runtime.arguments import checked_ref
+from otpy._runtime.node import Node
+from otpy._runtime.waiting import take_answer
 from otpy.pg._server import (
     Join,
     Leave,
@@ -44,10 +48,6 @@ from otpy.pg._server import (
     readable,
     starting,
 )
-from otpy.runtime._current import check_may_wait, current, ends_caller
-from otpy.runtime.arguments import checked_ref
-from otpy.runtime.node import Node
-from otpy.runtime.waiting import take_answer
 from otpy.terms.errors import BadArgument, CallExit, NotRegistered, with_request
 from otpy.terms.messages import GroupJoin, GroupLeave
 from otpy.terms.names import class_wire_name, local_key

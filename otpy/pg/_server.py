@@ -12,11 +12,18 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from otpy import process
+from otpy._behaviours.results import Ok, Reply
+from otpy._distribution.codec import DecodeError, decode, encode_key
+from otpy._inspection.names import item
+from otpy._runtime._current import current
+from otpy._runtime.dead_pids import DeadPids
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import From, behaviour_of
+from otpy._runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy._system.thread_locks import RLock
-from otpy.behaviours.results import Ok, Reply
-from otpy.distribution.codec import DecodeError, decode, encode_key
 from otpy.gen_server import GenServer
-from otpy.inspection.names import item
 from otpy.pg._machine import (
     Discover,
     Discovery,
@@ -31,13 +38,6 @@ from otpy.pg._machine import (
     Watch,
     read,
 )
-from otpy.runtime._current import current
-from otpy.runtime.dead_pids import DeadPids
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import From, behaviour_of
-from otpy.runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Down, GroupJoin, GroupLeave, NodeDown, NodeUp

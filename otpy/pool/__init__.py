@@ -11,14 +11,14 @@ supervisor stops it, the workers first handle the waiting casts, within their ``
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._behaviours._callback_module import name_of
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_timeout
 from otpy._system.forks import require_fork
 from otpy._system.kernel import granted_cpus
-from otpy.behaviours._callback_module import name_of
-from otpy.behaviours.child_spec import ChildSpec
 from otpy.gen_server import GenServer
 from otpy.pool._server import GetStatus, Options, Pool
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown

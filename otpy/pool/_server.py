@@ -17,32 +17,32 @@ from typing import Any
 import msgspec
 
 from otpy import gen_server, process
-from otpy.behaviours import isolation
-from otpy.behaviours._causes import collecting_causes
-from otpy.behaviours._internal_server import InternalServer, as_request, refuse
-from otpy.behaviours._machines.supervision import Child
-from otpy.behaviours._methods import Methods
-from otpy.behaviours._server_loop import ForwardingLoop
-from otpy.behaviours._start import begin_start
-from otpy.behaviours._supervision.children import KEPT_ENDS, ChildCount, child_info
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._behaviours import isolation
+from otpy._behaviours._causes import collecting_causes
+from otpy._behaviours._internal_server import InternalServer, as_request, refuse
+from otpy._behaviours._machines.supervision import Child
+from otpy._behaviours._methods import Methods
+from otpy._behaviours._server_loop import ForwardingLoop
+from otpy._behaviours._start import begin_start
+from otpy._behaviours._supervision.children import KEPT_ENDS, ChildCount, child_info
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._runtime._current import current
+from otpy._runtime._ending.deadline import WORK
+from otpy._runtime._ending.term import has_lost_term
+from otpy._runtime._watch.frames import frames_now
+from otpy._runtime._watch.interrupt import shown_stack
+from otpy._runtime.delivery import answer_call, may_await
+from otpy._runtime.logger import logger
+from otpy._runtime.mailbox import Sealed, queue_length
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import CallRequest, From, Process
+from otpy._runtime.reports import called, reason_of
+from otpy._runtime.source_lines import OTPY
+from otpy._runtime.threads import LockedProcess, ThreadProcess, put_from
+from otpy._runtime.traces import TRACING
 from otpy.gen_server import reply
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
-from otpy.runtime._current import current
-from otpy.runtime._ending.deadline import WORK
-from otpy.runtime._ending.term import has_lost_term
-from otpy.runtime._watch.frames import frames_now
-from otpy.runtime._watch.interrupt import shown_stack
-from otpy.runtime.delivery import answer_call, may_await
-from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import Sealed, queue_length
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import CallRequest, From, Process
-from otpy.runtime.reports import called, reason_of
-from otpy.runtime.source_lines import OTPY
-from otpy.runtime.threads import LockedProcess, ThreadProcess, put_from
-from otpy.runtime.traces import TRACING
 from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import NotSendable, ReceiveTimeout, StartError
 from otpy.terms.handover import Proof, Unhandled, unhandled

@@ -65,18 +65,18 @@ from operator import itemgetter
 from typing import Any, Generic, TypedDict, TypeVar, overload
 
 from otpy import gen_server, process, supervisor
-from otpy.behaviours._loop import NOW
-from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords, of_class
-from otpy.behaviours.results import Next
-from otpy.crdt.values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
-from otpy.distribution.codec import DecodeError
+from otpy._behaviours._loop import NOW
+from otpy._behaviours._server_loop import Loop
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords, of_class
+from otpy._behaviours.results import Next
+from otpy._crdt.values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
+from otpy._distribution.codec import DecodeError
+from otpy._runtime._current import current
+from otpy._runtime.marks import handles_message
+from otpy._runtime.problems import Problem
+from otpy._runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy.gen_server import GenServer
 from otpy.presence._server import LOG, Changed, PresenceServer, Tracker, Trackers, find
-from otpy.runtime._current import current
-from otpy.runtime.marks import handles_message
-from otpy.runtime.problems import Problem
-from otpy.runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
+from otpy._crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.terms.pid import Creation, Pid
 from otpy.terms.values import is_tuple
 

@@ -13,22 +13,22 @@ from functools import partial
 from typing import Any, TypeVar
 
 from otpy import process
+from otpy._behaviours._ended import Ended
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours.results import Ok
+from otpy._crdt.replica import Replica, yield_between_steps
+from otpy._crdt.values import cause_of
+from otpy._inspection.names import item
+from otpy._runtime._current import current
+from otpy._runtime.connections import NodeEnded
+from otpy._runtime.dead_pids import DeadPids
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import Process
+from otpy._runtime.unreadable import Unread
 from otpy._system.thread_locks import RLock
-from otpy.behaviours._ended import Ended
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours.results import Ok
-from otpy.crdt.replica import Replica, yield_between_steps
-from otpy.crdt.values import cause_of
-from otpy.inspection.names import item
 from otpy.presence._machine import Diff, Presences, Steps
-from otpy.runtime._current import current
-from otpy.runtime.connections import NodeEnded
-from otpy.runtime.dead_pids import DeadPids
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import Process
-from otpy.runtime.unreadable import Unread
 from otpy.terms.errors import NotRegistered
 from otpy.terms.messages import NodeUp
 from otpy.terms.names import local_key

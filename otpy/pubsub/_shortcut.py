@@ -6,9 +6,9 @@ delay the sockets, or overtake an earlier broadcast, is left to the server.
 
 from typing import Any
 
+from otpy._runtime._current import THREAD
+from otpy._runtime.process_state import ANY, Process
 from otpy.pubsub._machine import TAG, Subscriptions, read
-from otpy.runtime._current import THREAD
-from otpy.runtime.process_state import ANY, Process
 
 MAX_SUBSCRIBERS = 8
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy.distribution.codec import DecodeError, decode
+from otpy._distribution.codec import DecodeError, decode
 from otpy.ra._machines.commands import read_command
 from otpy.terms.texts import shown
 

@@ -13,8 +13,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from otpy import process
+from otpy._runtime.node import Node
 from otpy.ra._machines.state import Identity
-from otpy.runtime.node import Node
 from otpy.terms.names import At
 
 SERVER = "ra"  # the name of the process that manages the members of a node

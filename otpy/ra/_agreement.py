@@ -20,6 +20,9 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 
 from otpy import gen_server, process
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
 from otpy.ra._alarm import Alarm
 from otpy.ra._applier_messages import HandOver
 from otpy.ra._machines.commands import marked
@@ -27,9 +30,6 @@ from otpy.ra._machines.comparison import Digest
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.results import Held, Results
 from otpy.ra._state_record import StateRecord
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
 from otpy.terms._doubling import Doubling
 from otpy.terms.names import At
 

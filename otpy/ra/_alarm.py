@@ -3,7 +3,7 @@
 import math
 
 from otpy import process
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.terms.pid import Ref
 
 

@@ -7,13 +7,13 @@ from typing import Any
 import msgspec
 
 from otpy import gen_server, process
-from otpy.distribution.codec import PLAIN, DecodeError, decode, encode_released, encode_stored
+from otpy._distribution.codec import PLAIN, DecodeError, decode, encode_released, encode_stored
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.process_state import From
 from otpy.ra._backlog import Backlog
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.user_machine import Failure, Outcome
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Notice
 from otpy.terms.names import At

@@ -30,14 +30,19 @@ from typing import Any
 import msgspec
 
 from otpy import gen_server
-from otpy.behaviours.results import Ok, Reply
-from otpy.distribution.codec import (
+from otpy._behaviours.results import Ok, Reply
+from otpy._distribution.codec import (
     DecodeError,
     decode,
     decode_exact,
     encode_released,
     encode_stored,
 )
+from otpy._runtime._current import current, ends_caller
+from otpy._runtime.delivery import Together
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import From
 from otpy.gen_server import GenServer
 from otpy.ra._activity import Activity, activity_text
 from otpy.ra._addresses import Addresses
@@ -89,11 +94,6 @@ from otpy.ra._machines.user_machine import (
 from otpy.ra._replay_checks import ReplayChecks
 from otpy.ra._state_checks import StateChecks
 from otpy.ra._watches import TimerDue, Watches
-from otpy.runtime._current import current, ends_caller
-from otpy.runtime.delivery import Together
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import From
 from otpy.terms.errors import CallExit, CallTimeout, NotSendable
 from otpy.terms.messages import Down, NodeDown, NodeUp
 from otpy.terms.names import At

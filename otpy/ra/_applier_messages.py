@@ -6,11 +6,11 @@ from typing import Any
 
 import msgspec
 
+from otpy._runtime.process_state import From
 from otpy.ra._answers import Caller, Piped
 from otpy.ra._machines.commands import Command
 from otpy.ra._machines.log import Log
 from otpy.ra._machines.messages import COMMAND, Entry
-from otpy.runtime.process_state import From
 
 
 class Batch(msgspec.Struct):

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
 from otpy.terms.errors import NotSendable
 
 LOG = logger("otpy.ra")

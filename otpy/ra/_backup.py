@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from otpy import gen_server, process
-from otpy.behaviours.results import Ok, Reply, Stop
+from otpy._behaviours.results import Ok, Reply, Stop
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.ra._formats import split_epochs, with_epochs

@@ -15,17 +15,17 @@ A command that has to be sent again goes by a call.
 from typing import Any
 
 from otpy import gen_server
-from otpy.behaviours.results import Ok
-from otpy.distribution.codec import MIN_SEPARATE_BYTES, decode
+from otpy._behaviours.results import Ok
+from otpy._distribution.codec import MIN_SEPARATE_BYTES, decode
+from otpy._runtime._current import current
+from otpy._runtime._replies import REPLY_TIMED_OUT, await_reply, forget_call
+from otpy._runtime.delivery import answer
+from otpy._runtime.process_state import From, Process
+from otpy._runtime.traces import TRACING
 from otpy.gen_server import GenServer
 from otpy.ra._answers import read_answers
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import BatchedCommand, CommandBatch, Propose
-from otpy.runtime._current import current
-from otpy.runtime._replies import REPLY_TIMED_OUT, await_reply, forget_call
-from otpy.runtime.delivery import answer
-from otpy.runtime.process_state import From, Process
-from otpy.runtime.traces import TRACING
 from otpy.terms.errors import CallExit, CallTimeout
 from otpy.terms.names import At
 

@@ -18,11 +18,11 @@ from pathlib import Path
 
 import msgspec
 
+from otpy._runtime.logger import logger
 from otpy._system.files import BINARY, remove_file, replace_file, sync_folder
 from otpy.ra._machines.epochs import lineage
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack, read_membership
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.ra")
 HEADER = b"otpy raft checkpoint 1\n"

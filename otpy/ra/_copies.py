@@ -4,13 +4,13 @@ import logging
 from typing import TYPE_CHECKING
 
 from otpy import gen_server
-from otpy.distribution.codec import shares_objects
+from otpy._distribution.codec import shares_objects
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.ra._applier_messages import Taken
 from otpy.ra._checkpoints import MAX_CHECKPOINTS
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.user_machine import Checkpoint, MachineEffect, ReleaseCursor
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 from otpy.terms.texts import text_of
 
 if TYPE_CHECKING:

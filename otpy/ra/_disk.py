@@ -20,14 +20,14 @@ from typing import Any
 
 import msgspec
 
+from otpy._runtime.delivery import Together
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.ra._errors import DiskFull, RaftStoreError
 from otpy.ra._machines.messages import Message
 from otpy.ra._machines.state import Write
 from otpy.ra._store import Store
 from otpy.ra._worker import worker
-from otpy.runtime.delivery import Together
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.ra")

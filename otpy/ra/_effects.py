@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from otpy import gen_server, process
-from otpy.distribution.codec import decode_exact
+from otpy._distribution.codec import decode_exact
+from otpy._runtime._current import current, ends_caller
+from otpy._runtime.logger import logger
 from otpy.ra._answers import Piped, cast_if_connected, send_if_connected
 from otpy.ra._applier_messages import AuxCommand, ReadEntries
 from otpy.ra._machines.commands import read_command
@@ -32,8 +34,6 @@ from otpy.ra._machines.user_machine import (
     checked_result,
     error_text,
 )
-from otpy.runtime._current import current, ends_caller
-from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref

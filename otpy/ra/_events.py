@@ -1,9 +1,9 @@
 """What a Raft member reports: ``raft_role_changed``, and new leaders and members in the log."""
 
+from otpy._runtime.logger import logger
 from otpy.ra._addresses import Addresses
 from otpy.ra._machines.raft import Raft
 from otpy.ra._machines.state import Role
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.ra")
 

@@ -18,14 +18,14 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from otpy.distribution.codec import DecodeError
+from otpy._distribution.codec import DecodeError
+from otpy._runtime.process_state import From
 from otpy.ra._agreement import QUIET_AFTER, STATUS_TIMEOUT, Status
 from otpy.ra._alarm import Alarm
 from otpy.ra._machines.digest_pace import Allowance, DigestPace
 from otpy.ra._machines.epochs import lineage
 from otpy.ra._state_checks import LARGE_STATE, SLOW_DIGEST
 from otpy.ra._state_record import StateRecord, digest_of
-from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
 
 if TYPE_CHECKING:

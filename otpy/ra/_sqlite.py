@@ -38,8 +38,9 @@ from pathlib import Path
 
 import msgspec
 
+from otpy._distribution.file_lock import FileLock
+from otpy._runtime.logger import logger
 from otpy._system.files import SQLITE_WITHOUT_LOCKS, make_folder, sync_folder, write_new
-from otpy.distribution.file_lock import FileLock
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, LostWrites, RaftStoreError
 from otpy.ra._machines.log import Snapshot
@@ -49,7 +50,6 @@ from otpy.ra._progress import Progress, Reached
 from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM_ENTRIES, Found, MemberConfig, Store
 from otpy.ra._wal import PAGE, read_wal
-from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.ra")

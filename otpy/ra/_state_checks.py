@@ -7,11 +7,11 @@ by which each member judges its own state.
 import logging
 from typing import TYPE_CHECKING
 
-from otpy.distribution.codec import DecodeError, common_fingerprint
+from otpy._distribution.codec import DecodeError, common_fingerprint
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.ra._agreement import PAUSE_FACTOR, QUIET_AFTER, STATUS_TIMEOUT
 from otpy.ra._machines.comparison import Comparison, Digest
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import NotSendable
 

@@ -11,8 +11,8 @@ from struct import Struct
 
 import msgspec
 
-from otpy.distribution.codec import DecodeError, common_fingerprint
-from otpy.distribution.codec.naming import loaded, names_of, oldest
+from otpy._distribution.codec import DecodeError, common_fingerprint
+from otpy._distribution.codec.naming import loaded, names_of, oldest
 from otpy.ra._machines.messages import pack
 
 HEADER = b"otpy raft digest 1\n"

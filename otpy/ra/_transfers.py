@@ -10,13 +10,13 @@ from typing import Any
 import msgspec
 
 from otpy import process
+from otpy._runtime.spawning import spawn
 from otpy.ra._addresses import Addresses
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import Install, pack
 from otpy.ra._machines.raft import Raft
-from otpy.runtime.spawning import spawn
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
 

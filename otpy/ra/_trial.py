@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from otpy.distribution.codec import common_fingerprint, decode, encode_stored
+from otpy._distribution.codec import common_fingerprint, decode, encode_stored
 from otpy.ra._errors import CommandFailed
 from otpy.ra._machines.commands import Command
 from otpy.ra._machines.user_machine import (

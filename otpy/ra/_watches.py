@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import process
+from otpy._runtime._current import current
 from otpy.ra._machines.user_machine import Replicated
-from otpy.runtime._current import current
 from otpy.terms.errors import NotSendable
 from otpy.terms.pid import Pid, Ref
 

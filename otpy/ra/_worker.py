@@ -4,10 +4,10 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
+from otpy._runtime._current import current_or_none
+from otpy._runtime.scheduler import start_thread
+from otpy._runtime.spawning import spawn
 from otpy.ra._store import Store
-from otpy.runtime._current import current_or_none
-from otpy.runtime.scheduler import start_thread
-from otpy.runtime.spawning import spawn
 
 
 class Folders:

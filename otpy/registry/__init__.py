@@ -27,7 +27,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from otpy import process
-from otpy.behaviours.child_spec import ChildSpec
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime import waiting
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime.arguments import check_flag, check_function
+from otpy._runtime.process_state import Process
+from otpy._runtime.threads import LockedProcess
 from otpy.registry._machine import Entry, Row, UniqueEntries
 from otpy.registry._server import (
     Keys,
@@ -40,11 +45,6 @@ from otpy.registry._server import (
     options,
     spec_of,
 )
-from otpy.runtime import waiting
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_flag, check_function
-from otpy.runtime.process_state import Process
-from otpy.runtime.threads import LockedProcess
 from otpy.terms.errors import (
     AlreadyRegistered,
     BadArgument,

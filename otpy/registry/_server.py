@@ -5,14 +5,14 @@ from contextlib import AbstractContextManager
 from typing import Any, Literal, Required, TypedDict, cast
 
 from otpy import gen_server, process, supervisor
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours._machines.supervision import Strategy
+from otpy._behaviours.child_spec import AnyOptions, ChildSpec, check_keys, of_class
+from otpy._behaviours.results import Ok
+from otpy._runtime._current import THREAD, check_may_wait, current
+from otpy._runtime.node import Node
 from otpy._system.thread_locks import RLock
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._machines.supervision import Strategy
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, of_class
-from otpy.behaviours.results import Ok
 from otpy.registry._machine import DuplicateEntries, Entries, UniqueEntries, share
-from otpy.runtime._current import THREAD, check_may_wait, current
-from otpy.runtime.node import Node
 from otpy.supervisor import Supervisor
 from otpy.terms.errors import BadArgument, NotRegistered
 from otpy.terms.messages import Exit

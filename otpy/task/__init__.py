@@ -75,17 +75,17 @@ from contextlib import suppress
 from typing import Any, Literal, overload
 
 from otpy import process
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.behaviours.isolation import marked
-from otpy.behaviours.results import Done, Exited
-from otpy.runtime import waiting
-from otpy.runtime._answer_index import Cursor
-from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime._watch.debugger import postponed
-from otpy.runtime.arguments import check_function, check_timeout
-from otpy.runtime.limits import Overflow, limit_options
-from otpy.runtime.process_state import Process
-from otpy.runtime.waiting import active_monitor
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._behaviours.isolation import marked
+from otpy._behaviours.results import Done, Exited
+from otpy._runtime import waiting
+from otpy._runtime._answer_index import Cursor
+from otpy._runtime._current import current, current_for_blocking
+from otpy._runtime._watch.debugger import postponed
+from otpy._runtime.arguments import check_function, check_timeout
+from otpy._runtime.limits import Overflow, limit_options
+from otpy._runtime.process_state import Process
+from otpy._runtime.waiting import active_monitor
 from otpy.task import _process as _task
 from otpy.task._process import Task, end, own
 from otpy.task._stream import OnTaskTimeout, Options, Stream

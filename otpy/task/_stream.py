@@ -20,27 +20,27 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, Literal, Self, TypedDict, TypeVar
 
 from otpy import gen_server, process
-from otpy._system.kernel import granted_cpus, usable_cpus
-from otpy.behaviours import isolation
-from otpy.behaviours._closing import ClosingIterator
-from otpy.behaviours.results import Done, Exited, NoReply, Ok, Stop
-from otpy.gen_server import GenServer
-from otpy.runtime._current import (
+from otpy._behaviours import isolation
+from otpy._behaviours._closing import ClosingIterator
+from otpy._behaviours.results import Done, Exited, NoReply, Ok, Stop
+from otpy._runtime._current import (
     current,
     current_for_blocking,
     current_or_none,
     may_wait,
     running_loop,
 )
-from otpy.runtime._default import default_or_none
-from otpy.runtime._mistakes import warn_once, warning_named
-from otpy.runtime._watch.interrupt import is_own
-from otpy.runtime.arguments import check_flag, check_function, check_timeout
-from otpy.runtime.process_state import Cast, From, Process
-from otpy.runtime.reports import code_name
-from otpy.runtime.spawning import kind_of
-from otpy.runtime.threads import ThreadProcess
-from otpy.runtime.waiting import receive_answer
+from otpy._runtime._default import default_or_none
+from otpy._runtime._mistakes import warn_once, warning_named
+from otpy._runtime._watch.interrupt import is_own
+from otpy._runtime.arguments import check_flag, check_function, check_timeout
+from otpy._runtime.process_state import Cast, From, Process
+from otpy._runtime.reports import code_name
+from otpy._runtime.spawning import kind_of
+from otpy._runtime.threads import ThreadProcess
+from otpy._runtime.waiting import receive_answer
+from otpy._system.kernel import granted_cpus, usable_cpus
+from otpy.gen_server import GenServer
 from otpy.task._machine import StreamWindow
 from otpy.task._process import LOG, Origin, Task, end, origin, start_async, take_variables
 from otpy.terms.errors import (

@@ -1,7 +1,7 @@
 """Messages of other nodes in which some values cannot be read here.
 
 Such a message is usually dropped. otpy's own servers read it with a ``Gap`` in place of each of
-these values, so that the others still count (``runtime/unreadable.py``). A gap stands alone or in
+these values, so that the others still count (``_runtime/unreadable.py``). A gap stands alone or in
 lists and tuples. Any other value that would hold a gap is a gap itself.
 """
 

@@ -8,8 +8,8 @@ import socket
 import threading
 from typing import Any
 
+from otpy._distribution.codec import decode, encode
 from otpy._system import clocks
-from otpy.distribution.codec import decode, encode
 
 HEAD_BYTES = 4  # bytes, the length of what follows
 READ_BYTES = 1 << 16  # bytes that are read at once

@@ -15,19 +15,19 @@ from collections.abc import Sequence
 from typing import Any
 
 from otpy import erpc, gen_server, process, supervisor
+from otpy._behaviours._requests import PendingResponse, RequestIds
+from otpy._cluster.options import NodeOptions
+from otpy._cluster.start import start_with
+from otpy._distribution.codec import DecodeError, decode, encode, function_of
+from otpy._distribution.cookie import secret_key
+from otpy._distribution.mesh import Mesh
+from otpy._runtime._current import current
+from otpy._runtime._default import offer_default_node
+from otpy._runtime._test_program import mark_test_program
+from otpy._runtime.node import Node
 from otpy._system.networks import leave_network
-from otpy.behaviours._requests import PendingResponse, RequestIds
-from otpy.cluster.options import NodeOptions
-from otpy.cluster.start import start_with
-from otpy.distribution.codec import DecodeError, decode, encode, function_of
-from otpy.distribution.cookie import secret_key
-from otpy.distribution.mesh import Mesh
 from otpy.global_._server import SERVER
 from otpy.peer._loading import load
-from otpy.runtime._current import current
-from otpy.runtime._default import offer_default_node
-from otpy.runtime._test_program import mark_test_program
-from otpy.runtime.node import Node
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.errors import CallExit, NotSendable, ProcessExit

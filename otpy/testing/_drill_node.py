@@ -8,11 +8,11 @@ import threading
 from typing import Any, NoReturn
 
 from otpy import process
-from otpy.cluster.ready import join_cluster
+from otpy._cluster.ready import join_cluster
+from otpy._runtime._current import current
+from otpy._runtime.logger import LOG_THREAD
+from otpy._runtime.node import Node
 from otpy.peer._loading import load
-from otpy.runtime._current import current
-from otpy.runtime.logger import LOG_THREAD
-from otpy.runtime.node import Node
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of

@@ -11,9 +11,9 @@ from otpy.terms.errors import NodeError
 NEEDED = (
     "otpy.testing._cluster_node",
     "otpy.testing._drill_node",
-    "otpy.distribution.zeromq",
-    "otpy.distribution.serving",
-    "otpy.distribution.refusals",
+    "otpy._distribution.zeromq",
+    "otpy._distribution.serving",
+    "otpy._distribution.refusals",
     "encodings.ascii",
 )
 

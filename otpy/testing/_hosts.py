@@ -22,9 +22,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from otpy._distribution._listing import CLUSTER_VARIABLE, NAME_VARIABLE, cluster_options, is_none
+from otpy._distribution.codec import encode
 from otpy._system.networks import HAS_MANY_LOOPBACKS
-from otpy.distribution._listing import CLUSTER_VARIABLE, NAME_VARIABLE, cluster_options, is_none
-from otpy.distribution.codec import encode
 from otpy.erpc import Outcome
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown

@@ -9,10 +9,10 @@ import os
 from pathlib import Path
 from typing import Any
 
+from otpy._distribution.codec import decode, encode
+from otpy._distribution.discovery_thread import check_strategies
+from otpy._distribution.strategies import OpenDirectory
 from otpy.discovery import Entry, Here, LocalDirectory
-from otpy.distribution.codec import decode, encode
-from otpy.distribution.discovery_thread import check_strategies
-from otpy.distribution.strategies import OpenDirectory
 from otpy.terms.errors import NotSendable
 
 

@@ -9,9 +9,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from otpy import aio
+from otpy._runtime._current import current_or_none
+from otpy._runtime.arguments import check_function, check_seconds
 from otpy._system import clocks
-from otpy.runtime._current import current_or_none
-from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from typing import Any, Generic, Self, TypeVar
 
 from otpy import process
+from otpy._runtime import waiting
+from otpy._runtime._current import check_may_wait, current, current_or_none, may_wait
+from otpy._runtime.arguments import check_function, check_seconds
+from otpy._runtime.mailbox import queued
 from otpy._system import clocks
 from otpy._system.frozen_time import frozen_now
-from otpy.runtime import waiting
-from otpy.runtime._current import check_may_wait, current, current_or_none, may_wait
-from otpy.runtime.arguments import check_function, check_seconds
-from otpy.runtime.mailbox import queued
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit, ReceiveTimeout
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_a, same

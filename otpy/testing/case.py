@@ -16,9 +16,8 @@ from types import MethodType
 from typing import Any
 
 from otpy import global_, process, supervisor
-from otpy.aio import blocking
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.runtime._current import (
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime._current import (
     TASK_PROCESS,
     THREAD,
     current,
@@ -26,15 +25,16 @@ from otpy.runtime._current import (
     running_task,
     sync_code,
 )
-from otpy.runtime._default import set_default_node
-from otpy.runtime._role import Role
-from otpy.runtime._wakeups import WakeupLock
-from otpy.runtime.node import Node
-from otpy.runtime.ports import Owner
-from otpy.runtime.process_state import behaviour_of
-from otpy.runtime.reports import shown_reason
-from otpy.runtime.tasks import TaskProcess
-from otpy.runtime.threads import Parking, ThreadProcess
+from otpy._runtime._default import set_default_node
+from otpy._runtime._role import Role
+from otpy._runtime._wakeups import WakeupLock
+from otpy._runtime.node import Node
+from otpy._runtime.ports import Owner
+from otpy._runtime.process_state import behaviour_of
+from otpy._runtime.reports import shown_reason
+from otpy._runtime.tasks import TaskProcess
+from otpy._runtime.threads import Parking, ThreadProcess
+from otpy.aio import blocking
 from otpy.terms.errors import (
     AlreadyStarted,
     BadArgument,
@@ -161,8 +161,8 @@ def _start_node(options: dict[str, Any] | None) -> Node:
         node.own(Role).is_test = True
         global_.start(node)
         return node
-    from otpy.cluster.start import start_node  # most tests need no mesh
-    from otpy.distribution.cookie import cookie_for_test
+    from otpy._cluster.start import start_node  # most tests need no mesh
+    from otpy._distribution.cookie import cookie_for_test
 
     # Unless the test asks for it, the node neither finds nor admits the user's other nodes.
     defaults: dict[str, Any] = {"cookie": cookie_for_test()}

@@ -19,13 +19,13 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, TypeVar, overload
 
+from otpy._cluster.options import PerNode, for_each_node, full_name
+from otpy._distribution._listing import is_none
+from otpy._distribution.codec import encode
+from otpy._distribution.cookie import check_cookie, cookie_for_test
+from otpy._runtime.arguments import check_timeout
 from otpy._system.forks import register_at_fork
-from otpy.cluster.options import PerNode, for_each_node, full_name
-from otpy.distribution._listing import is_none
-from otpy.distribution.codec import encode
-from otpy.distribution.cookie import check_cookie, cookie_for_test
 from otpy.erpc import LOST, Outcome, _value_of
-from otpy.runtime.arguments import check_timeout
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid

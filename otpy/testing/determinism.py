@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution.codec import common_fingerprint, decode, encode_stored, function_text
+from otpy._distribution.codec import common_fingerprint, decode, encode_stored, function_text
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole

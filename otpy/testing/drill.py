@@ -20,9 +20,9 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
 
+from otpy._distribution._listing import CLUSTER_VARIABLE, cluster_options
+from otpy._runtime.arguments import check_seconds
 from otpy._system import clocks
-from otpy.distribution._listing import CLUSTER_VARIABLE, cluster_options
-from otpy.runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_whole

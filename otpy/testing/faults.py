@@ -1,6 +1,6 @@
 """The faults that ``testing.simulate`` chooses from, and that you can cause in a simulation."""
 
-from otpy.simulation.faults import (
+from otpy._simulation.faults import (
     KINDS,
     SKEW,
     Break,

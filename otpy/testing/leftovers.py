@@ -5,15 +5,15 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from otpy._runtime._watch.frames import frames
+from otpy._runtime._watch.interrupt import is_own
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
+from otpy._runtime.reports import first_function
+from otpy._runtime.threads import ThreadProcess
 from otpy._system import clocks
 from otpy.application._controller import NAME as APPLICATIONS
 from otpy.rpc import NAME as REX
-from otpy.runtime._watch.frames import frames
-from otpy.runtime._watch.interrupt import is_own
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
-from otpy.runtime.reports import first_function
-from otpy.runtime.threads import ThreadProcess
 
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
 POLL_INTERVAL = 0.001  # seconds between two polls of them

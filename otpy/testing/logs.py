@@ -12,7 +12,7 @@ FORMAT = "[%(levelname)s] %(name)s: %(message)s"
 def _await_records() -> None:
     """Wait until the handlers have got all that otpy has logged so far."""
     # Every run of pytest imports this module, and most of them need no runtime.
-    from otpy.runtime.logger import LOG_THREAD
+    from otpy._runtime.logger import LOG_THREAD
 
     LOG_THREAD.settle(RECORDS_TIMEOUT)
 
@@ -46,8 +46,8 @@ class Reports(logging.Handler):
         One-time warnings are only in ``records`` and ``texts``.
         """
         # Every run of pytest imports this module, and most of them need no runtime.
-        from otpy.runtime._mistakes import has_process_report
-        from otpy.runtime.reports import originals_of
+        from otpy._runtime._mistakes import has_process_report
+        from otpy._runtime.reports import originals_of
 
         return [originals_of(one) for one in self.records if has_process_report(one)]
 

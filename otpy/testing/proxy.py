@@ -5,8 +5,8 @@ import socket
 import threading
 from collections.abc import Callable
 
+from otpy._runtime.arguments import check_seconds
 from otpy._system.socket_waits import interrupt
-from otpy.runtime.arguments import check_seconds
 from otpy.terms.values import Seconds
 
 Address = tuple[str, int]

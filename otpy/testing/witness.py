@@ -7,9 +7,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import Any, Literal
 
+from otpy._distribution.codec import DecodeError
 from otpy._system import clocks
 from otpy._system.signals import process_exists
-from otpy.distribution.codec import DecodeError
 from otpy.erpc import _value_of
 from otpy.terms.reasons import Crash
 from otpy.terms.values import Seconds, in_seconds

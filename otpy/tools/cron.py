@@ -15,6 +15,7 @@ from datetime import UTC, timedelta
 from typing import Any
 
 from otpy import ra
+from otpy._runtime.framework import JOINED
 from otpy._system.dates import datetime
 from otpy.application import Application
 from otpy.cron._machines.expressions import REBOOT, BadExpression
@@ -32,7 +33,6 @@ from otpy.cron.timetable import missed_slots, next_runs
 from otpy.cron.trees import crons_in
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
-from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.names import At
 from otpy.terms.secrets import redacted
@@ -173,7 +173,7 @@ def _opened(options: CronOptions, node: str | None) -> Generator[Requests]:
 @contextmanager
 def _through_nodes(name: str, node: str | None) -> Generator[RaftDatabase]:
     """Yield the ledger in a Raft cluster, for use on a hidden node. Raises ``CommandError``."""
-    from otpy.inspection.cluster import ANSWER_TIMEOUT  # other ledgers do not need the mesh
+    from otpy._inspection.cluster import ANSWER_TIMEOUT  # other ledgers do not need the mesh
     from otpy.tools.look.connecting import connected, members
 
     with connected(node, ANSWER_TIMEOUT, os.environ) as cluster, cluster.node.attached():

@@ -12,10 +12,10 @@ import threading
 from typing import Any
 
 from otpy import global_, supervisor
+from otpy._cluster.start import start_node
+from otpy._distribution.mesh import Mesh
+from otpy._runtime.node import Node
 from otpy._system import clocks
-from otpy.cluster.start import start_node
-from otpy.distribution.mesh import Mesh
-from otpy.runtime.node import Node
 from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid

@@ -3,9 +3,9 @@
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours.results import NoReply, Ok
+from otpy._behaviours.results import NoReply, Ok
+from otpy._runtime.arguments import minutes
 from otpy.gen_server import GenServer
-from otpy.runtime.arguments import minutes
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
 

@@ -7,8 +7,8 @@ import sys
 from importlib.util import find_spec
 from typing import Any
 
-from otpy.distribution.cookie import cookie_of
-from otpy.runtime.arguments import typed_path
+from otpy._distribution.cookie import cookie_of
+from otpy._runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, OtpyError
 from otpy.terms.secrets import trimmed
 from otpy.tools.look.connecting import where_to_look

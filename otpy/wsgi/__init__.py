@@ -15,10 +15,10 @@ from typing import Any, Unpack
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from otpy import supervisor
+from otpy._runtime.arguments import check_function, check_seconds
+from otpy._runtime.node import Node
 from otpy.asgi import Children, Flags, worker_node
 from otpy.asgi._worker_node import check_no_cluster
-from otpy.runtime.arguments import check_function, check_seconds
-from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument
 from otpy.terms.values import Seconds, all_in_seconds
 from otpy.wsgi._tree import SHUTDOWN, START_WAIT, Plan

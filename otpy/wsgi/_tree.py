@@ -9,23 +9,23 @@ from functools import partial
 from typing import Any
 
 from otpy import process, supervisor
+from otpy._behaviours._singleton.claims import leave
+from otpy._cluster.options import NodeOptions
+from otpy._cluster.start import local_node
+from otpy._distribution._listing import NoDatabase
+from otpy._distribution._releases import IncompatibleNodeError
+from otpy._distribution.cookie import GIVE_COOKIE
+from otpy._distribution.transport import NoNetlink
 from otpy._host import PendingStart, WebHost
+from otpy._inspection.overview import why_gave_up
+from otpy._runtime._default import leave_node, set_default_node
+from otpy._runtime.framework import closing
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.ports import Owner
+from otpy._runtime.problems import Problem
+from otpy._runtime.reports import shown_reason
 from otpy._system import clocks
-from otpy.behaviours._singleton.claims import leave
-from otpy.cluster.options import NodeOptions
-from otpy.cluster.start import local_node
-from otpy.distribution._listing import NoDatabase
-from otpy.distribution._releases import IncompatibleNodeError
-from otpy.distribution.cookie import GIVE_COOKIE
-from otpy.distribution.transport import NoNetlink
-from otpy.inspection.overview import why_gave_up
-from otpy.runtime._default import leave_node, set_default_node
-from otpy.runtime.framework import closing
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.ports import Owner
-from otpy.runtime.problems import Problem
-from otpy.runtime.reports import shown_reason
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid

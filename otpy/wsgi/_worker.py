@@ -23,14 +23,14 @@ from importlib import import_module
 from types import FrameType
 from typing import Any
 
+from otpy._runtime._current import why_no_threads
+from otpy._runtime._default import default_or_none, provide_default_node
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.handlers import HANDLERS_TIMEOUT
+from otpy._runtime.logger import LOG_THREAD
 from otpy._system.exit_hooks import call_before_executors_close
 from otpy._system.forks import register_at_fork
 from otpy._system.terminal import stop_on_hangup
-from otpy.runtime._current import why_no_threads
-from otpy.runtime._default import default_or_none, provide_default_node
-from otpy.runtime._mistakes import warning_named
-from otpy.runtime.handlers import HANDLERS_TIMEOUT
-from otpy.runtime.logger import LOG_THREAD
 from otpy.wsgi._tree import LOG, Host, Plan, Tree
 
 # Relies on internals of gunicorn and Flask: the local variables of ``load_wsgi``, ``spawn_worker``

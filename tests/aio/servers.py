@@ -10,7 +10,7 @@ from otpy import (
     Stop,
     process,
 )
-from otpy.behaviours.results import IGNORE
+from otpy._behaviours.results import IGNORE
 
 
 class Counter(GenServer[int], green=True):

@@ -34,7 +34,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.runtime.offload import Pool
+from otpy._runtime.offload import Pool
 from otpy.testing import eventually
 from tests.aio.servers import Counter
 from tests.helpers.nodes import Cluster, cluster

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, Down, Node, Pid, ProcessExit, aio, gen_server, process, ra, self_pid
-from otpy.runtime._current import THREAD
-from otpy.runtime._default import default_or_none, set_default_node
+from otpy._runtime._current import THREAD
+from otpy._runtime._default import default_or_none, set_default_node
 from otpy.testing import eventually
 from tests.aio.servers import Counter
 

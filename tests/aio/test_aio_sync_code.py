@@ -29,10 +29,10 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.distribution.memory import Network
-from otpy.runtime._current import THREAD, SyncCode, current, sync_code
-from otpy.runtime.scheduler import MAX_IDLE_GREENLETS
-from otpy.runtime.tasks import awaited_result, run_sync
+from otpy._distribution.memory import Network
+from otpy._runtime._current import THREAD, SyncCode, current, sync_code
+from otpy._runtime.scheduler import MAX_IDLE_GREENLETS
+from otpy._runtime.tasks import awaited_result, run_sync
 from otpy.testing import aio as kit
 from otpy.testing import eventually
 

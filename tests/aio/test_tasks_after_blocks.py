@@ -24,9 +24,9 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy._runtime._current import current
+from otpy._runtime.tasks import TaskProcess
 from otpy.election.memory import Memory, MemoryServer
-from otpy.runtime._current import current
-from otpy.runtime.tasks import TaskProcess
 from otpy.testing import Simulation, assert_receive, eventually
 from tests.helpers.logs import warnings_in
 

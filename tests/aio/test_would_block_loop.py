@@ -41,7 +41,7 @@ from otpy import (
     sys,
 )
 from otpy import node as nodes
-from otpy.runtime._default import default_or_none, set_default_node
+from otpy._runtime._default import default_or_none, set_default_node
 from otpy.testing import eventually
 
 SERVER = "witness"

@@ -17,8 +17,8 @@ from otpy import (
     start_node,
     supervisor,
 )
+from otpy._runtime.ports import SystemClock
 from otpy.discovery import LocalDirectory
-from otpy.runtime.ports import SystemClock
 from otpy.testing import eventually
 from otpy.wsgi._tree import Plan, Tree
 

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from tests.helpers import needs
 
 

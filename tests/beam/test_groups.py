@@ -17,10 +17,10 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy._runtime._current import current
 from otpy.beam import Atom, pg
 from otpy.beam import elixir as module
 from otpy.node import monitor_nodes
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.beam.nodes import STEP_TIMEOUT, Elixir, python
 from tests.beam.programs import code_of

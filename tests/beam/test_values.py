@@ -25,12 +25,12 @@ from otpy import (
     process,
     start_node,
 )
+from otpy._distribution import codec
 from otpy.beam import Atom, charlist, struct, tagged, to_bytes
 from otpy.beam import elixir as module
 from otpy.beam._machines.classes import TypeMismatch, fit
 from otpy.beam._machines.etf import decode, encode
 from otpy.beam._machines.reasons import reason_in, reason_out
-from otpy.distribution import codec
 from otpy.terms.errors import BadArgument, NotSendable
 from tests.beam.classes import Colour, Count, Get, Line, Order, Put
 from tests.beam.nodes import python

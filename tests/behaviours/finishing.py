@@ -32,9 +32,9 @@ from otpy import (
     supervisor,
     task,
 )
+from otpy._runtime._current import current
+from otpy._simulation.scheduler import Simulation
 from otpy.election import Leader
-from otpy.runtime._current import current
-from otpy.simulation.scheduler import Simulation
 from otpy.terms.pid import Pid
 from otpy.testing import eventually
 

@@ -21,7 +21,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 
 
 class Client(GenServer):

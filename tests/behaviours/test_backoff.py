@@ -29,7 +29,7 @@ from otpy import (
     supervisor,
     task_supervisor,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.terms.backoff import backoff_of
 from otpy.testing import Simulation, capture_log
 

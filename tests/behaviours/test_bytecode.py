@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from otpy.behaviours._bytecode import IS_KNOWN_PYTHON, Flow, codes_in
+from otpy._behaviours._bytecode import IS_KNOWN_PYTHON, Flow, codes_in
 
 
 def test_this_python_is_known():

@@ -16,7 +16,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.behaviours import _call_cycles
+from otpy._behaviours import _call_cycles
 from otpy.testing import Simulation
 from tests.behaviours.relays import Relay, chain_in, outcome, start_relays
 

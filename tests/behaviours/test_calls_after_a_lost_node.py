@@ -27,8 +27,8 @@ from otpy import (
     sys,
     task,
 )
+from otpy._runtime._current import current
 from otpy.horde._routing.addresses import ROUTER
-from otpy.runtime._current import current
 from otpy.testing import eventually
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"

@@ -31,8 +31,8 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.scheduler import Simulation
 from otpy.terms.texts import shown
 from otpy.testing import eventually
 

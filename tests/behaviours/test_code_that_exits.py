@@ -15,7 +15,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.runtime.node import Node
+from otpy._runtime.node import Node
 from otpy.testing import eventually
 
 

@@ -17,7 +17,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 
 
 def logged(method):

@@ -15,7 +15,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import ClusterSimulation
 
 NODES = ("a@sim", "b@sim", "c@sim")

@@ -13,8 +13,8 @@ from otpy import (
     supervisor,
 )
 from otpy._host import WebHost
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
 from otpy.testing import Simulation
 from tests.behaviours.trees import as_key, dynamic, elected, in_horde, static
 

@@ -24,8 +24,8 @@ from otpy import (
     supervisor,
     task,
 )
+from otpy._runtime.source_lines import MAX_RAISES
 from otpy._system.gil import IS_FREE_THREADED
-from otpy.runtime.source_lines import MAX_RAISES
 from otpy.testing import eventually
 from tests.across.endurance import failures
 from tests.across.endurance.failures import (

@@ -26,8 +26,8 @@ from otpy import (
     task,
     telemetry,
 )
+from otpy._runtime.logger import logger
 from otpy.ra._machines.user_machine import checked_result
-from otpy.runtime.logger import logger
 from otpy.terms.messages import Exit
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown

@@ -30,7 +30,7 @@ from otpy import (
     process,
     sys,
 )
-from otpy.behaviours._callback_module import instance_of
+from otpy._behaviours._callback_module import instance_of
 from otpy.gen_server import request
 from tests.helpers import programs
 

@@ -18,7 +18,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._ending import starters
+from otpy._runtime._ending import starters
 from otpy.testing import eventually
 from tests.helpers import forking, programs
 from tests.helpers.logs import warnings_in

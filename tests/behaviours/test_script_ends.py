@@ -289,7 +289,7 @@ gen_server.cast(alone(Mailer), 1)
 
 def test_what_a_test_has_left_behind_is_not_waited_for(run):
     source = """
-from otpy.runtime._test_program import mark_test_program
+from otpy._runtime._test_program import mark_test_program
 mark_test_program()
 gen_server.cast(alone(), "hang")
 """

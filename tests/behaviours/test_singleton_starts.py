@@ -23,7 +23,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 
 A, B = "a@sim", "b@sim"
 NAME = Global("report")

@@ -31,10 +31,10 @@ from otpy import (
     ra,
     supervisor,
 )
+from otpy._inspection.merging import held_twice
+from otpy._inspection.overview import overview
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.election import Pg
-from otpy.inspection.merging import held_twice
-from otpy.inspection.overview import overview
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import Simulation, eventually
 from otpy.tools.look.ls import warnings_of
 from tests.helpers.free_threads import skip_if_tasks_have_no_stacks
@@ -331,7 +331,7 @@ def test_every_kind_of_process_is_ended_with_its_stack_in_the_log(node, caplog, 
 
 def answers(sim):
     extra = {"error": None, "silent_since": None}
-    with mock.patch("otpy.runtime._watch.vitals.own_memory"):  # it reads a file
+    with mock.patch("otpy._runtime._watch.vitals.own_memory"):  # it reads a file
         return [
             {"node": x, **extra, **sim.call(x, overview, node)} for x, node in sim.nodes.items()
         ]

@@ -24,7 +24,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime import tasks
+from otpy._runtime import tasks
 from otpy.testing import eventually
 from tests.helpers.logs import warnings_in
 

@@ -20,7 +20,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.behaviours import _calls
+from otpy._behaviours import _calls
 from otpy.testing.plugin import Reports
 from tests.across.conformance.remote import Unsendable
 from tests.across.conformance.servers import GreenServer, Server, async_server, telling

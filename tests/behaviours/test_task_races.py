@@ -3,7 +3,7 @@
 import threading
 
 from otpy import process, task
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 
 

@@ -19,9 +19,9 @@ from otpy import (
     task,
     task_supervisor,
 )
+from otpy._runtime.limits import described
+from otpy._runtime.logger import LOG_THREAD
 from otpy.election.memory import Memory, MemoryServer
-from otpy.runtime.limits import described
-from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
 from tests.helpers import programs
 from tests.helpers.logs import warnings_in

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from otpy import At, GenServer, Reply, gen_server, process, start_node
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 
 PATIENCE = 60.0  # seconds

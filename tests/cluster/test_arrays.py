@@ -6,8 +6,8 @@ import tracemalloc
 import pytest
 
 from otpy import GenServer, Ok, Reply, gen_server, process, self_pid
-from otpy.distribution import lending
-from otpy.distribution.fragments import MIN_FREE_MEMORY
+from otpy._distribution import lending
+from otpy._distribution.fragments import MIN_FREE_MEMORY
 from tests.helpers.nodes import cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")

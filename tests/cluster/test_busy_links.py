@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from otpy import node, process
-from otpy.distribution.zeromq import BUSY_FRAMES
+from otpy._distribution.zeromq import BUSY_FRAMES
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.testing import Cluster, eventually
 from otpy.testing._namespaces import NoNamespaces

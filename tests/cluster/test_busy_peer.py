@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from otpy import At, Busy, Down, gen_server, process, self_pid
-from otpy.distribution.outbox import BATCH_BYTES, BUSY_LIMIT
+from otpy._distribution.outbox import BATCH_BYTES, BUSY_LIMIT
 from otpy.testing import eventually
 from tests.cluster.flooding import (
     BODY,

@@ -13,10 +13,10 @@ import pytest
 import zmq
 
 from otpy import BadArgument, NodeError, start_node
-from otpy.distribution import discovery_thread as _polling
-from otpy.distribution import file_lock
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.zeromq import Wire
+from otpy._distribution import discovery_thread as _polling
+from otpy._distribution import file_lock
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.zeromq import Wire
 from otpy.global_ import _lease_store
 from otpy.testing import eventually
 
@@ -163,7 +163,7 @@ def test_a_tilde_that_is_there_to_the_letter_is_no_home(tmp_path, monkeypatch):
 FEW_FILES = """
 import gc, os, resource, sys
 from otpy import NodeError, start_node
-from otpy.distribution import zeromq
+from otpy._distribution import zeromq
 used = len(os.listdir("/proc/self/fd")) - 1
 _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
 for free in range(1, zeromq.FREE_FILES + 2):

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from otpy import NotSendable, gen_server, process, self_pid
-from otpy.distribution.fragments import MAX_MESSAGE
+from otpy._distribution.fragments import MAX_MESSAGE
 from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 from tests.helpers.nodes import Cluster, cluster
 

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy import GenServer, Global, Node, Ok, Static, gen_server, node, process, start_node
-from otpy.distribution.mesh import Mesh
+from otpy._distribution.mesh import Mesh
 from otpy.testing import eventually
 
 COOKIE = "the cookie of these tests"

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from otpy import GenServer, Global, Ok, gen_server, global_, process, start_node, supervisor
-from otpy.runtime.threads import ThreadProcess
+from otpy._runtime.threads import ThreadProcess
 from otpy.testing import capture_log, eventually
 from tests.cluster.witnessed import (
     AsyncWorker,

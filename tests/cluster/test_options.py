@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import fields
 
 from otpy import BadArgument, Node, NodeError, asgi, node, start_node
-from otpy.cluster.options import NAMES, NodeOptions
-from otpy.distribution.directory import Directory, user_directories
-from otpy.runtime._current import current
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._cluster.options import NAMES, NodeOptions
+from otpy._distribution.directory import Directory, user_directories
+from otpy._runtime._current import current
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.testing import Cluster, Drill, simulate
 from otpy.tools.run.options import OPTIONS, node_arguments, parse

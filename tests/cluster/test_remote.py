@@ -27,7 +27,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.distribution.start import start_mesh
+from otpy._distribution.start import start_mesh
 from otpy.testing import eventually
 from tests.helpers.nodes import COOKIE, Cluster
 

@@ -19,8 +19,8 @@ from otpy import (
     gen_server,
     start_node,
 )
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.directory import Directory
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.directory import Directory
 from otpy.testing import eventually
 from tests.helpers.time_limits import within
 

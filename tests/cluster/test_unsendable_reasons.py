@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, GenServer, NoReply, NotSendable, Ok, Pid, gen_server, process
-from otpy.runtime.node import Node
+from otpy._runtime.node import Node
 from otpy.terms.messages import Down, Exit
 from otpy.testing import eventually
 from tests.helpers.nodes import Cluster, cluster

@@ -5,7 +5,7 @@ from collections import deque
 import pytest
 
 from otpy import CallExit, GenServer, Ok, RemoteError, Reply, Via, erpc, gen_server, registry
-from otpy.distribution.codec import encode
+from otpy._distribution.codec import encode
 from tests.distribution.releases import release
 from tests.helpers.nodes import cluster
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, Node, aio, node, process
-from otpy.distribution import handshake
-from otpy.runtime.view import NodeView, View, put_together
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._distribution import handshake
+from otpy._runtime.view import NodeView, View, put_together
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.helpers.nodes import Cluster, cluster

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 import pytest
 
 from otpy import process
+from otpy._runtime._current import current
 from otpy.cron import MemoryLedger
-from otpy.runtime._current import current
 from otpy.terms.errors import StoreError
 
 

@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from otpy import process
-from otpy.behaviours.results import IGNORE
+from otpy._behaviours.results import IGNORE
 from otpy.cron import jobs
 from otpy.terms.errors import StartError
 from tests.cron.running import RARELY

@@ -7,10 +7,10 @@ from functools import partial
 import pytest
 
 from otpy import aio, process
+from otpy._runtime._current import current
 from otpy.cron import Entry, MemoryLedger
 from otpy.cron._limits import Limits
 from otpy.cron._survey import PAGE
-from otpy.runtime._current import current
 from tests.cron.distance import distance, longest_pause  # noqa: F401 - pytest finds it here
 from tests.cron.virtual import MINUTE, Ran, World
 from tests.helpers.work import counted

@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import process, sys
-from otpy.inspection.answers import Subjects
+from otpy._inspection.answers import Subjects
 from tests.cron.virtual import HOUR, World, at
 
 pytestmark = pytest.mark.usefixtures("quiet_log")

@@ -3,8 +3,8 @@
 from datetime import UTC, datetime
 
 from otpy import Pid, cron, process, self_pid, supervisor
+from otpy._runtime._current import current
 from otpy.cron import Cron, MemoryLedger
-from otpy.runtime._current import current
 from otpy.testing import Simulation
 
 MINUTE, HOUR, DAY = 60.0, 3600.0, 86_400.0

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, NodeError, discovery
+from otpy._distribution.memory import Network
+from otpy._distribution.start import start_mesh
+from otpy._distribution.transport import Timings
 from otpy.discovery import Entry, LocalDirectory, Static
-from otpy.distribution.memory import Network
-from otpy.distribution.start import start_mesh
-from otpy.distribution.transport import Timings
 from otpy.terms.errors import NodeNameTaken, WeakCookie
 from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode

@@ -12,9 +12,9 @@ from dns.exception import DNSException
 from dns.resolver import NoResolverConfiguration, Resolver
 
 from otpy import NodeError
+from otpy._distribution._machines.dialing import Entry
+from otpy._runtime.ports import SystemClock
 from otpy.discovery import Dns, Here, Opened, Static
-from otpy.distribution._machines.dialing import Entry
-from otpy.runtime.ports import SystemClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from otpy._distribution._machines import gossip
+from otpy._distribution.cookie import gossip_key, secret_key
+from otpy._simulation.scheduler import VirtualClock
 from otpy.discovery import Entry, Gossip, Here, LocalDirectory
-from otpy.distribution._machines import gossip
-from otpy.distribution.cookie import gossip_key, secret_key
-from otpy.simulation.scheduler import VirtualClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
 from tests.distribution.meshes import Join, meshed

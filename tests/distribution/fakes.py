@@ -5,14 +5,14 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from otpy.runtime.connections import Connections
-from otpy.runtime.counts import Counts
-from otpy.runtime.events import Events
-from otpy.runtime.offload import Pool
-from otpy.runtime.ports import SystemClock
-from otpy.runtime.problems import Problems
-from otpy.runtime.remote_limits import RemoteLimits
-from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
+from otpy._runtime.connections import Connections
+from otpy._runtime.counts import Counts
+from otpy._runtime.events import Events
+from otpy._runtime.offload import Pool
+from otpy._runtime.ports import SystemClock
+from otpy._runtime.problems import Problems
+from otpy._runtime.remote_limits import RemoteLimits
+from otpy._runtime.scheduler import Poller, Scheduler, WakeupPoller
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid
 from otpy.terms.signals import Message, Signal

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from otpy.distribution.codec import (
+from otpy._distribution.codec import (
     decode_exact,
     encode_stored,
 )

@@ -4,7 +4,7 @@ from collections import Counter
 from contextlib import closing, contextmanager
 from unittest import mock
 
-from otpy.distribution.memory import MemoryTransport
+from otpy._distribution.memory import MemoryTransport
 from otpy.testing import ClusterSimulation
 
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
-from otpy.runtime.logger import LOG_THREAD
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import start_mesh
+from otpy._runtime.logger import LOG_THREAD
 from tests.distribution.fakes import FakeNode
 
 Join = Callable[..., FakeNode]

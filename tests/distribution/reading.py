@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from otpy.distribution.codec import Unpacking
-from otpy.distribution.reading import reading
+from otpy._distribution.codec import Unpacking
+from otpy._distribution.reading import reading
 
 
 def read(data: bytes, at: int = 0, parts: Any = ()) -> tuple[Any, int]:

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from otpy import At, BadArgument, Node, NodeError, NotAName, NotSendable, gen_server, process
-from otpy.cluster.start import start_node
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.directory import Directory
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
+from otpy._cluster.start import start_node
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.directory import Directory
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import start_mesh
 from otpy.testing.assertions import eventually
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"

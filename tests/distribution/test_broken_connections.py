@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from otpy.distribution.memory import Network
-from otpy.distribution.start import start_mesh
-from otpy.simulation.scheduler import VirtualClock
+from otpy._distribution.memory import Network
+from otpy._distribution.start import start_mesh
+from otpy._simulation.scheduler import VirtualClock
 from tests.distribution.fakes import FakeNode
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"

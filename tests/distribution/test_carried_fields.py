@@ -4,8 +4,8 @@ import weakref
 
 import pytest
 
-from otpy.distribution.codec import decode, decode_exact, encode, encode_whole
-from otpy.distribution.codec.layouts import layout_of
+from otpy._distribution.codec import decode, decode_exact, encode, encode_whole
+from otpy._distribution.codec.layouts import layout_of
 from tests.distribution.classes import KINDS, order
 from tests.distribution.releases import release
 

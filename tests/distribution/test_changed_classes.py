@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from otpy import BadArgument, NotSendable
-from otpy.distribution.codec import (
+from otpy._distribution.codec import (
     DecodeError,
     RunsCode,
     decode,

@@ -19,8 +19,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy import Node, Request, global_, process
-from otpy.distribution.codec import DecodeError, decode, encode, encode_key, function_of
-from otpy.distribution.frames import frame
+from otpy._distribution.codec import DecodeError, decode, encode, encode_key, function_of
+from otpy._distribution.frames import frame
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, NodeUp
 from otpy.terms.names import At, Global
@@ -258,7 +258,7 @@ def test_what_another_node_could_not_read_is_refused_by_the_sender(value: Any, p
 def test_data_classes_of_a_module_that_runs_as_the_program_can_be_sent(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(
         "import dataclasses\n"
-        "from otpy.distribution.codec import decode, encode\n"
+        "from otpy._distribution.codec import decode, encode\n"
         "@dataclasses.dataclass\n"
         "class Order:\n"
         "    number: int\n"

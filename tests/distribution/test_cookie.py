@@ -8,9 +8,9 @@ import re
 import pytest
 
 from otpy import BadArgument, NodeError, discovery, start_node
+from otpy._distribution.cookie import gossip_key, plain, secret_key, spellings, stored_cookie
+from otpy._distribution.transport import Timings
 from otpy._system import files
-from otpy.distribution.cookie import gossip_key, plain, secret_key, spellings, stored_cookie
-from otpy.distribution.transport import Timings
 from otpy.testing import eventually
 from tests.distribution.meshes import meshed
 from tests.helpers.drives import refuse_to_sync_folders

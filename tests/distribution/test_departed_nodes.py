@@ -3,9 +3,9 @@
 from contextlib import closing
 
 from otpy import sys
-from otpy.distribution.transport import Timings
+from otpy._distribution.transport import Timings
+from otpy._runtime.connections import Sessions
 from otpy.global_._server import SERVER
-from otpy.runtime.connections import Sessions
 from otpy.testing import ClusterSimulation, eventually
 
 A, JOINED = "a@127.0.0.1", "joined@127.0.0.1"

@@ -18,11 +18,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from otpy._distribution import _direct
+from otpy._distribution.outbox import OVERLOAD_BYTES
+from otpy._distribution.transport import MAX_FRAME, READ_TURN_TIME, Timings
 from otpy._system import packet_sockets
 from otpy._system.sockets import Ends
-from otpy.distribution import _direct
-from otpy.distribution.outbox import OVERLOAD_BYTES
-from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Timings
 from otpy.testing import Proxy, eventually
 from tests.distribution import ways
 from tests.distribution.meshes import meshed, needs_ipv6

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.cookie import check_strength, secret_key, stored_cookie
-from otpy.distribution.directory import Directory, user_directories
-from otpy.distribution.strategies import OpenDirectory
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.cookie import check_strength, secret_key, stored_cookie
+from otpy._distribution.directory import Directory, user_directories
+from otpy._distribution.strategies import OpenDirectory
 from otpy.terms.errors import NodeError, NodeNameTaken, WeakCookie
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON
@@ -215,8 +215,8 @@ def test_a_node_that_stops_unlocks_a_file_that_is_gone(tmp_path):
 
 HOLDER = """
 import os, sys
-from otpy.distribution.directory import Directory
-from otpy.distribution._machines.dialing import Entry
+from otpy._distribution.directory import Directory
+from otpy._distribution._machines.dialing import Entry
 Directory(sys.argv[1]).add(Entry("a@127.0.0.1", "127.0.0.1", 1, os.getpid()))
 if len(sys.argv) > 2:
     begun, begins = os.pipe()

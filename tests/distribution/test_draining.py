@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from otpy._distribution.transport import Timings
 from otpy.discovery import Entry, Static
-from otpy.distribution.transport import Timings
 from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed

@@ -9,11 +9,11 @@ from contextlib import suppress
 import pytest
 
 from otpy import node, process, self_pid
+from otpy._runtime._current import current
+from otpy._runtime.connections import NodeExited
 from otpy._system.exits import events_of, open_process, own_identity
 from otpy._system.polling import READABLE
 from otpy._system.siblings import start_time
-from otpy.runtime._current import current
-from otpy.runtime.connections import NodeExited
 from otpy.testing import eventually
 from tests.helpers import programs
 

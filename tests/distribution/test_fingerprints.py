@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from otpy import NotSendable
-from otpy.distribution.codec import common_fingerprint, decode, encode_stored
+from otpy._distribution.codec import common_fingerprint, decode, encode_stored
 from otpy.terms.atom import Atom
 from tests.distribution.classes import KINDS, order
 from tests.distribution.graphs import Frozen, Job, Pair, again, random_graph

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution.fragments import (
+from otpy._distribution.fragments import (
     MAX_MESSAGE,
     PIECE_BYTES,
     Assembly,

@@ -7,7 +7,7 @@ from hashlib import sha256
 import pytest
 
 from otpy import ChildSpec
-from otpy.distribution.codec import common_fingerprint, encode_hashed, encode_key
+from otpy._distribution.codec import common_fingerprint, encode_hashed, encode_key
 from otpy.horde._children.specs import stored_spec
 
 

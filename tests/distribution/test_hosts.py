@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from otpy import Node, NodeError, discovery, node, start_node
-from otpy.distribution.directory import Directory
-from otpy.distribution.mesh import Mesh
+from otpy._distribution.directory import Directory
+from otpy._distribution.mesh import Mesh
 from otpy.testing import eventually
 from tests.distribution.meshes import needs_ipv6
 from tests.helpers.logs import without_watchdog

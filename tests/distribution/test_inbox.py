@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from otpy.distribution.codec import encode
-from otpy.distribution.fragments import pieces
-from otpy.distribution.frames import encode_run, frame, run_head
-from otpy.distribution.inbox import NO_FULL_COLLECTION, Inbox
+from otpy._distribution.codec import encode
+from otpy._distribution.fragments import pieces
+from otpy._distribution.frames import encode_run, frame, run_head
+from otpy._distribution.inbox import NO_FULL_COLLECTION, Inbox
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import CallSignal, Message, ReplySignal, Signal

@@ -1,7 +1,7 @@
 """Signals that arrive between the stop of a node and the end of its connections."""
 
 from otpy import At, Node, process
-from otpy.distribution.inbox import hand_in
+from otpy._distribution.inbox import hand_in
 from otpy.terms.signals import SpawnSignal
 
 

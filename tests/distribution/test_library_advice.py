@@ -5,8 +5,8 @@ from types import ModuleType
 
 import pytest
 
-from otpy.distribution.codec import DecodeError, decode, decode_exact, encode, encode_stored
-from otpy.distribution.codec.naming import LIBRARY_ADVICE
+from otpy._distribution.codec import DecodeError, decode, decode_exact, encode, encode_stored
+from otpy._distribution.codec.naming import LIBRARY_ADVICE
 
 RELEASE = """
 from dataclasses import dataclass

@@ -7,7 +7,7 @@ import pytest
 import zmq
 
 from otpy import erpc, node, start_node
-from otpy.distribution import libzmq, zeromq
+from otpy._distribution import libzmq, zeromq
 
 needs_library = pytest.mark.skipif(not sys._is_gil_enabled(), reason="the interpreter has no lock")
 

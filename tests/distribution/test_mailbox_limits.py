@@ -15,10 +15,10 @@ from otpy import (
     sys,
     task,
 )
-from otpy.runtime import remote_limits
-from otpy.runtime._current import current
-from otpy.runtime.remote_limits import ANSWER_TIMEOUT, FIRST_BURST, MAX_ADDRESSES
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._runtime import remote_limits
+from otpy._runtime._current import current
+from otpy._runtime.remote_limits import ANSWER_TIMEOUT, FIRST_BURST, MAX_ADDRESSES
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from tests.distribution import ways
 from tests.helpers.nodes import cluster as cluster

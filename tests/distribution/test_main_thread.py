@@ -12,9 +12,9 @@ from functools import partial
 import pytest
 
 from otpy import At, GenServer, NoReply, Reply, aio, asgi, gen_server, start_node
-from otpy.distribution import zeromq
-from otpy.distribution._direct import Writer
-from otpy.runtime.signal_handlers import finish_first, may_interrupt
+from otpy._distribution import zeromq
+from otpy._distribution._direct import Writer
+from otpy._runtime.signal_handlers import finish_first, may_interrupt
 from otpy.terms.signals import CallSignal
 from otpy.testing import eventually
 from tests.distribution.ways import await_switch

@@ -15,13 +15,13 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution._machines.session import PROTOCOL
-from otpy.distribution.connection import Connection
-from otpy.distribution.directory import Directory
-from otpy.distribution.start import MeshOptions, open_mesh
-from otpy.distribution.transport import Timings
-from otpy.distribution.zeromq import BUSY, SHUT_OUT, ZeroLink
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution._machines.session import PROTOCOL
+from otpy._distribution.connection import Connection
+from otpy._distribution.directory import Directory
+from otpy._distribution.start import MeshOptions, open_mesh
+from otpy._distribution.transport import Timings
+from otpy._distribution.zeromq import BUSY, SHUT_OUT, ZeroLink
 from otpy.terms.errors import AddressInUse, NodeNameTaken, NotSendable
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
@@ -294,7 +294,7 @@ def test_a_reason_that_cannot_be_read_comes_in_as_unreadable(
 
 CHILD = """
 import sys
-from otpy.distribution.start import start_mesh
+from otpy._distribution.start import start_mesh
 from tests.distribution.fakes import FakeNode
 node = FakeNode("b@127.0.0.1")
 start_mesh(node, cookie="cookie of the tests", directory=sys.argv[1])
@@ -314,8 +314,8 @@ def test_a_killed_process_is_seen_through_its_closed_connection(join: Join, tmp_
 
 NEWER = """
 import sys
-from otpy.distribution import handshake
-from otpy.distribution.start import start_mesh
+from otpy._distribution import handshake
+from otpy._distribution.start import start_mesh
 from tests.distribution.fakes import FakeNode
 handshake.PROTOCOL += 1
 node = FakeNode("c@127.0.0.1")

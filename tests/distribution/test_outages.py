@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
+from otpy._distribution.transport import Timings
+from otpy._runtime.logger import LOG_THREAD
 from otpy.discovery import Entry
-from otpy.distribution.transport import Timings
-from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
 from tests.across.docs.output import shows
 from tests.distribution.meshes import LOG_TIMEOUT, meshed, needs_ipv6

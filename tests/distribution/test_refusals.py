@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from otpy.distribution.refusals import LINE_INTERVAL, Refusals
-from otpy.distribution.transport import Timings
+from otpy._distribution.refusals import LINE_INTERVAL, Refusals
+from otpy._distribution.transport import Timings
 from otpy.testing import eventually
 from tests.distribution.meshes import meshed
 

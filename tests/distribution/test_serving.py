@@ -6,9 +6,9 @@ from collections import deque
 import pytest
 
 from otpy import At, GenServer, NoReply, Ok, Reply, gen_server, process, self_pid, start_node
-from otpy.distribution.serving import Serving
-from otpy.runtime.node import SystemClock
-from otpy.runtime.scheduler import Scheduler
+from otpy._distribution.serving import Serving
+from otpy._runtime.node import SystemClock
+from otpy._runtime.scheduler import Scheduler
 from otpy.testing import eventually
 
 pytestmark = pytest.mark.usefixtures("both_ways")

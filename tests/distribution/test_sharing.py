@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from otpy import NotSendable
-from otpy.distribution.codec import (
+from otpy._distribution.codec import (
     DecodeError,
     common_fingerprint,
     decode_exact,

@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from otpy.distribution._machines.handshake_queue import HandshakeQueue
-from otpy.distribution.membership import Membership
-from otpy.distribution.transport import Timings
+from otpy._distribution._machines.handshake_queue import HandshakeQueue
+from otpy._distribution.membership import Membership
+from otpy._distribution.transport import Timings
 from otpy.testing import ClusterSimulation
 from tests.distribution.large_mesh import bytes_for_a_death, names, traffic
 
@@ -59,7 +59,7 @@ def test_a_node_that_joins_slowly_dials_a_few_at_a_time_and_is_not_excluded(monk
             monkeypatch.setattr(sim.meshes[name].discovery, "get", lambda _: None)
         sim.let_pass(2.0)
         monkeypatch.setattr(
-            "otpy.distribution.mesh.HandshakeQueue", lambda _: HandshakeQueue(limit)
+            "otpy._distribution.mesh.HandshakeQueue", lambda _: HandshakeQueue(limit)
         )
         sim.network.delay = lambda: 0.8
         under_way, downs = [], []

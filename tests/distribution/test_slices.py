@@ -11,7 +11,7 @@ from unittest.mock import call, patch
 import pytest
 
 from otpy import NotSendable, Pid
-from otpy.distribution.codec import decode, encode, encode_key, encode_stored, packing
+from otpy._distribution.codec import decode, encode, encode_key, encode_stored, packing
 from tests.distribution.reading import read
 from tests.distribution.values import Colour, Item, Late, Order, Point
 from tests.helpers.simulations import small_and_full

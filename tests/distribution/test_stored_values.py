@@ -5,7 +5,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 import pytest
 
 from otpy import CallExit, Via, registry
-from otpy.distribution.codec import decode_exact, read
+from otpy._distribution.codec import decode_exact, read
 from tests.distribution.releases import release
 from tests.helpers.paths import FORMATS
 

@@ -5,9 +5,9 @@ import time
 import pytest
 
 from otpy import start_node
-from otpy.distribution._unlisted import UnlistedNodes, is_listed
-from otpy.distribution.directory import NoDirectory
-from otpy.inspection.cluster import inspecting
+from otpy._distribution._unlisted import UnlistedNodes, is_listed
+from otpy._distribution.directory import NoDirectory
+from otpy._inspection.cluster import inspecting
 from otpy.testing import eventually
 
 A = "a@127.0.0.1"
@@ -15,7 +15,7 @@ A = "a@127.0.0.1"
 
 @pytest.fixture(autouse=True)
 def _own_directories(tmp_path, monkeypatch):
-    monkeypatch.setattr("otpy.distribution.directory.user_paths", lambda: [tmp_path / "nodes"])
+    monkeypatch.setattr("otpy._distribution.directory.user_paths", lambda: [tmp_path / "nodes"])
 
 
 def ports():
@@ -44,7 +44,7 @@ def test_a_node_starts_without_a_writable_directory(join, monkeypatch):
     def refuse(suffix):
         raise NoDirectory("read-only file system")
 
-    monkeypatch.setattr("otpy.distribution._unlisted.user_directories", refuse)
+    monkeypatch.setattr("otpy._distribution._unlisted.user_directories", refuse)
     assert join(A, discovery=[]).router.port
 
 

@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from otpy import BadArgument, NotSendable, register_type
-from otpy.distribution.codec import (
+from otpy._distribution.codec import (
     DecodeError,
     common_fingerprint,
     decode,
@@ -27,7 +27,7 @@ from otpy.distribution.codec import (
     encode_stored,
     encode_whole,
 )
-from otpy.distribution.codec.format import ROWS
+from otpy._distribution.codec.format import ROWS
 from tests.distribution.releases import release
 from tests.helpers.paths import FORMATS
 from tests.helpers.seeds import seed

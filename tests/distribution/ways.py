@@ -2,8 +2,8 @@
 
 import pytest
 
+from otpy._distribution.zeromq import ZeroLink
 from otpy._system import packet_sockets
-from otpy.distribution.zeromq import ZeroLink
 from otpy.testing import eventually
 
 ALL = ["zeromq", "direct"] if packet_sockets.ARE_SUPPORTED else ["zeromq"]

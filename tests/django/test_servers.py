@@ -37,7 +37,7 @@ CALLING_COMMAND = """
 import otpy.django
 from concurrent.futures import ThreadPoolExecutor
 with otpy.django.connected(), otpy.django.connected(), ThreadPoolExecutor() as threads:
-    assert not otpy.runtime._current.current().node.router.serves
+    assert not otpy._runtime._current.current().node.router.serves
     assert threads.submit(otpy.self_pid).result().node == otpy.self_pid().node
     print("held by", otpy.gen_server.call(otpy.Global("probe"), "pid", 60, wait=True))
 """

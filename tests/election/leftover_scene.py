@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 from otpy import election, supervisor
-from otpy.runtime._ending import leftovers
+from otpy._runtime._ending import leftovers
 from otpy.testing import eventually
 
 LONG = 3600.0  # seconds

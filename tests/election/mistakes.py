@@ -40,7 +40,7 @@ MISTAKES = {
             "_system/clocks.py", 'getattr(time, "CLOCK_BOOTTIME"', 'getattr(time, "CLOCK_MONOTONIC"'
         ),
         "a node has no clock for suspends": Mistake(
-            "runtime/ports.py", "staticmethod(clocks.boottime)", "staticmethod(clocks.monotonic)"
+            "_runtime/ports.py", "staticmethod(clocks.boottime)", "staticmethod(clocks.monotonic)"
         ),
         "the elector rounds the ttl up": Mistake(
             ELECTOR, "self.election.seconds,", "min(FOREVER, -(-self.election.seconds // 1)),"

@@ -3,9 +3,9 @@
 import threading
 
 from otpy import MySQL, Postgres, Redis, process, self_pid
+from otpy._runtime._current import current
+from otpy._runtime.marks import uninterrupted
 from otpy.election._requests import Answer, serve
-from otpy.runtime._current import current
-from otpy.runtime.marks import uninterrupted
 from otpy.terms.names import pid_to_stored
 from otpy.testing.suites._elections import now
 

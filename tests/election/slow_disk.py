@@ -13,9 +13,9 @@ import time
 from functools import partial
 
 from otpy import Leader, election, gen_server, start_node
+from otpy._runtime.marks import uninterrupted
+from otpy._runtime.ports import SystemClock
 from otpy.election._sqlite_store import SqliteStore
-from otpy.runtime.marks import uninterrupted
-from otpy.runtime.ports import SystemClock
 
 TTL = 1.0
 leases = []

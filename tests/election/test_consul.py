@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from otpy._runtime.ports import SystemClock
 from otpy.election.consul import Consul
 from otpy.election.store import Acquired, Lost, Taken
-from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.helpers import programs

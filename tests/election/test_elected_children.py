@@ -31,7 +31,7 @@ from otpy import (
     sys,
     task,
 )
-from otpy.runtime.reports import initial_call
+from otpy._runtime.reports import initial_call
 from otpy.supervisor import child_spec
 from otpy.testing import eventually
 from tests.helpers.simulations import begin

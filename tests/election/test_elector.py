@@ -8,11 +8,11 @@ from dataclasses import dataclass
 import pytest
 
 from otpy import GenServer, Leader, StoreError, election, gen_server, process, supervisor, sys
+from otpy._runtime._current import current
 from otpy.election import Memory, MemoryServer
 from otpy.election._elector import LAST_REQUESTS_TIME
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.memory import MemoryStore
-from otpy.runtime._current import current
 from tests.election.fixtures import lose
 from tests.helpers.simulations import begin, node_names, problems
 from tests.helpers.simulations import simulated as simulated

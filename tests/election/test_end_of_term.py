@@ -24,7 +24,7 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.runtime._ending.term import HAND_OVER_TIME
+from otpy._runtime._ending.term import HAND_OVER_TIME
 from otpy.testing import eventually
 from tests.helpers.simulations import simulated as simulated
 

@@ -11,10 +11,10 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from otpy import gen_server
+from otpy._runtime.ports import SystemClock
 from otpy._stores.credentials import TlsFiles
 from otpy.election.etcd import Etcd
 from otpy.election.store import Acquired, Lost, Taken
-from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.election.fixtures import Recording

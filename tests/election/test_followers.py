@@ -5,10 +5,10 @@ import time
 import pytest
 
 from otpy import Leader, Node, election, gen_server
+from otpy._inspection.merging import disputed, merged_names, unled
+from otpy._inspection.names import names
+from otpy._inspection.overview import overview
 from otpy.election import Memory, MemoryServer
-from otpy.inspection.merging import disputed, merged_names, unled
-from otpy.inspection.names import names
-from otpy.inspection.overview import overview
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
 from tests.election.fixtures import STORES

@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from otpy import Leader, Reply, StoreError, election, gen_server, self_pid
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 from tests.helpers.simulations import small_and_full
 

@@ -24,10 +24,10 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.distribution.codec import decode, encode
+from otpy._distribution.codec import decode, encode
+from otpy._runtime._current import current
 from otpy.election import in_database
 from otpy.election.store import Acquired, Taken
-from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation, assert_receive, recording
 from tests.election.fixtures import url_of
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from otpy import Leader, Node, Task, election, global_, process, supervisor
-from otpy.runtime._ending.origins import current_terms
+from otpy._runtime._ending.origins import current_terms
 from otpy.testing import eventually
 from tests.election.fixtures import lose
 

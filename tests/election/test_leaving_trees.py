@@ -23,7 +23,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.behaviours._singleton.claims import leave
+from otpy._behaviours._singleton.claims import leave
 from otpy.supervisor import child_spec
 from otpy.testing import aio as testing_aio
 from otpy.testing import eventually

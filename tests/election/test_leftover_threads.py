@@ -22,8 +22,8 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._current import THREADS_INHERIT
-from otpy.runtime._ending import leftovers
+from otpy._runtime._current import THREADS_INHERIT
+from otpy._runtime._ending import leftovers
 from otpy.testing import eventually
 from tests.election.fixtures import lose
 from tests.election.leftover_scene import LONG, forever, scene_on

@@ -28,7 +28,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 from tests.election.fixtures import lose
 from tests.election.leftover_scene import LONG, forever, scene_on, tick_forever

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from otpy import Leader, Reply, aio, election, gen_server, process, self_pid, task, task_supervisor
+from otpy._runtime._current import current
+from otpy._runtime._ending.origins import current_terms
 from otpy.election import Memory, MemoryServer
-from otpy.runtime._current import current
-from otpy.runtime._ending.origins import current_terms
 
 pytestmark = pytest.mark.otpy_leaves_processes
 

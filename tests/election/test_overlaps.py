@@ -11,12 +11,12 @@ from dataclasses import dataclass
 import pytest
 
 from otpy import Leader, StoreError, election, gen_server, process, self_pid
+from otpy._runtime._current import current
+from otpy._runtime._ending.term import may_work
+from otpy._simulation.scheduler import NodeClock
 from otpy.election import Memory, MemoryServer
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.memory import MemoryStore
-from otpy.runtime._current import current
-from otpy.runtime._ending.term import may_work
-from otpy.simulation.scheduler import NodeClock
 from otpy.testing import assert_receive
 from tests.election.simulated import Cluster
 from tests.helpers.simulations import node_names

@@ -14,10 +14,10 @@ import psycopg
 import pytest
 
 from otpy import process
+from otpy._runtime.ports import SystemClock
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.postgres import RIGHTS, SCHEMA, Postgres
 from otpy.election.store import Acquired, Holder, Lost, Taken
-from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import FORMATS
 from tests.helpers.servers.postgres import Pooler

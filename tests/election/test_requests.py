@@ -4,8 +4,8 @@ import time
 
 import pytest
 
+from otpy._runtime._current import current
 from otpy._stores.http import Http
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fixtures import Recording
 

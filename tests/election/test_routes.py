@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from otpy import Consul, Etcd, KubernetesLease, MySQL, Postgres, Redis, election
+from otpy._runtime.ports import SystemClock
 from otpy._stores.route import Name
-from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.election.fixtures import Recording

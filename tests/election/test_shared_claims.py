@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import GenServer, Global, Leader, StartError, election, process, supervisor
-from otpy.behaviours._singleton.claims import MIN_KEPT_CLAIMS, Claims
+from otpy._behaviours._singleton.claims import MIN_KEPT_CLAIMS, Claims
 from otpy.supervisor import child_spec
 from tests.helpers.simulations import begin, problems
 from tests.helpers.simulations import simulated as simulated

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from otpy import BadArgument, Stop, election, gen_server, process, supervisor
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import ClusterSimulation, eventually
 from tests.election.partitions import KINDS, LeadingWorker, Note, Partition, Witness, child
 from tests.helpers.simulations import in_parts

@@ -6,6 +6,7 @@ import math
 import pytest
 
 from otpy import GenStage, gen_stage, process
+from otpy._runtime._current import current
 from otpy.gen_stage import (
     BroadcastDispatcher,
     Consumer,
@@ -16,7 +17,6 @@ from otpy.gen_stage import (
     ProducerConsumer,
 )
 from otpy.gen_stage._details import stage
-from otpy.runtime._current import current
 from otpy.testing import Simulation, capture_log
 
 MANY = 12_000

@@ -19,6 +19,7 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy._runtime._current import current
 from otpy.gen_stage import (
     BroadcastDispatcher,
     Consumer,
@@ -26,7 +27,6 @@ from otpy.gen_stage import (
     Producer,
     ProducerConsumer,
 )
-from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation, Simulation, capture_log, eventually
 from tests.across.conformance.runner import run as run
 

@@ -834,7 +834,7 @@ def test_exb_15_a_partition_that_hangs_does_not_stop_the_others():
 
 
 def producer_events(seen):
-    from otpy.runtime._current import current
+    from otpy._runtime._current import current
 
     events = current().node.events
     events.attach("test", "stage_buffer_full", lambda _, data: seen.append(data))

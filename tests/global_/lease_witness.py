@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import GenServer, Global, Ok, Pid, gen_server, global_, process
-from otpy.runtime.ports import SystemClock
+from otpy._runtime.ports import SystemClock
 
 NAMES = tuple(f"{short}@127.0.0.1" for short in "abc")
 LEADER = Global("leader", quorum=NAMES)

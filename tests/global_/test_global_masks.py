@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, GenServer, Ok, Pid, Stop, gen_server, global_, process
+from otpy._runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.global_ import _GlobalNames
 from otpy.global_._machines.names import Gone, Sync, SyncedClaim
-from otpy.runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import Global
 from otpy.testing import eventually

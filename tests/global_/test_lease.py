@@ -26,10 +26,10 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy._inspection.names import names
+from otpy._inspection.overview import overview
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.global_._lease_candidates import SERVER
-from otpy.inspection.names import names
-from otpy.inspection.overview import overview
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import capture_log, eventually
 from tests.global_.leaders import (
     LEADER,

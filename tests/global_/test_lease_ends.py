@@ -21,8 +21,8 @@ from otpy import (
     process,
     self_pid,
 )
+from otpy._runtime.ports import SystemClock
 from otpy.global_._lease_candidates import SERVER, Candidacy
-from otpy.runtime.ports import SystemClock
 from otpy.testing import assert_receive, capture_log, eventually
 from tests.global_.leaders import (
     LEADER,

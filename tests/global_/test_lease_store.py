@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from otpy import Node, NodeError, global_, self_pid
-from otpy.distribution.codec import encode
+from otpy._distribution.codec import encode
 from otpy.global_._lease_store import FLOOR, LOCK, Directory, LeaseStore, StoredLeases
 from otpy.global_._machines.lease_granter import FEW_NAMES, Record
 from otpy.global_._machines.lease_messages import Quorum

@@ -16,7 +16,7 @@ from otpy import (
     sys,
     task,
 )
-from otpy.runtime._ending.term import HAND_OVER_TIME
+from otpy._runtime._ending.term import HAND_OVER_TIME
 from tests.global_.named_jobs import LEASED, PLAIN, A
 from tests.global_.named_jobs import world as world
 from tests.helpers.simulations import simulated as simulated

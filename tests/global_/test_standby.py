@@ -30,8 +30,8 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.behaviours._singleton.claims import Claims
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._behaviours._singleton.claims import Claims
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.supervisor import ChildInfo
 from otpy.testing import capture_log, eventually
 from tests.across.conformance.servers import Book

@@ -14,8 +14,8 @@ from otpy import (
     gen_server,
     process,
 )
-from otpy.behaviours._singleton.claims import leave
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._behaviours._singleton.claims import leave
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.supervisor import ChildInfo
 
 A, B = "a@sim", "b@sim"

@@ -23,7 +23,7 @@ from tests.helpers.cpu_time import not_charged
 
 SERVER = Path(__file__).with_name("forking_server.py")
 # The modules that every node imports when it starts.
-NODE = ("otpy.cluster.start", "otpy.distribution.zeromq")
+NODE = ("otpy._cluster.start", "otpy._distribution.zeromq")
 READ_AT_START = ("PYTHON", "LANG", "LC_", "TZ")  # prefixes of variables that a fork cannot change
 SENDING = threading.Lock()  # so that each thread gets the answer to its own request
 

@@ -27,7 +27,7 @@ def serve(control):
         with open(status, closefd=False) as lines:
             request = json.loads(lines.readline())
         if request["cookie"]:
-            importlib.import_module("otpy.distribution.cookie").secret_key(request["cookie"])
+            importlib.import_module("otpy._distribution.cookie").secret_key(request["cookie"])
         gc.freeze()  # a collection in the program would copy the memory that it shares
         if os.fork() == 0:
             control.close()

@@ -4,7 +4,7 @@ import sysconfig
 
 import pytest
 
-from otpy.simulation import sandbox
+from otpy._simulation import sandbox
 
 IS_FREE_THREADED = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
 needs_free_threads = pytest.mark.skipif(not IS_FREE_THREADED, reason="needs free-threaded Python")

@@ -10,7 +10,7 @@ import re
 
 import pytest
 
-from otpy.runtime import _test_program
+from otpy._runtime import _test_program
 
 WATCHDOG = re.compile(
     r"^.*(?:holds the scheduler .* for [\d.]+ s: |otpy's own threads (?:wait|are on time)).*\n?"

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from otpy import Node, global_
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import start_mesh
 from otpy.testing import eventually
 
 COOKIE = "the cookie of the tests, long enough"

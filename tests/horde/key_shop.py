@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from otpy import CallExit, horde, process
-from otpy.crdt._machines.exchange import MANY_KEYS
+from otpy._crdt._machines.exchange import MANY_KEYS
 from otpy.horde._key.horde import find
 from otpy.testing import ClusterSimulation
 from tests.horde.carts import Cart, Store, start

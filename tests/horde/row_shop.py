@@ -7,7 +7,7 @@ import pytest
 import sqlalchemy as sa
 
 from otpy import GenServer, MaybeHandled, Ok, gen_server, horde, task
-from otpy.distribution.codec import encode_stored
+from otpy._distribution.codec import encode_stored
 from otpy.horde._routing.key_values import identity
 from otpy.horde._rows.row import row_of
 from otpy.horde._storage.table import StateRow, Write

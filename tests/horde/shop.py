@@ -18,9 +18,9 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy._runtime._current import current
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._key.horde import find
-from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation
 
 A, B, C = NODES = ("a@sim", "b@sim", "c@sim")

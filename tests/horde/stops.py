@@ -4,8 +4,8 @@ import asyncio
 
 from otpy import GenServer, Ok, gen_server, horde, process, supervisor
 from otpy._host import WebHost
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
 from otpy.testing import Simulation
 from tests.horde.stored_shop import URL
 from tests.horde.workers import Worker, World, running

@@ -16,7 +16,7 @@ from otpy import (
     process,
     task,
 )
-from otpy.distribution.codec import decode, encode_stored
+from otpy._distribution.codec import decode, encode_stored
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sqlite import twin_of
 from otpy.horde._storage.table import Table

@@ -7,7 +7,7 @@ from queue import SimpleQueue
 import pytest
 
 from otpy import GenServer, NoReply, Ok, Reply, WouldBlockLoop, gen_server, horde, process
-from otpy.runtime._current import has_gil
+from otpy._runtime._current import has_gil
 from otpy.testing import eventually
 from tests.horde.carts import horde_spec
 

@@ -17,9 +17,9 @@ from otpy import (
     supervisor,
     sys,
 )
+from otpy._runtime._current import current
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._key.horde import find
-from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation
 from tests.helpers.simulations import small_and_full
 from tests.horde.children import (

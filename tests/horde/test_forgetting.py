@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import process
-from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
+from otpy._crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.horde import registry
 from otpy.horde._children._machines.entry_index import REMEMBERED_TIME
 from otpy.horde._registry import server as registry_server

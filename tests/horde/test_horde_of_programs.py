@@ -7,10 +7,10 @@ from collections import Counter
 import pytest
 
 from otpy import StartError, erpc, gen_server, node, start_node, supervisor
+from otpy._runtime._current import current
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde.dynamic_supervisor import DynamicSupervisor
 from otpy.horde.registry import Registry
-from otpy.runtime._current import current
 from tests.helpers.waiting import until
 from tests.horde.children import Crashing, Recorded, Worker
 

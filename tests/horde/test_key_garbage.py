@@ -25,8 +25,8 @@ from otpy import (
     supervisor,
     task,
 )
+from otpy._runtime.scheduler import GreenProcess
 from otpy.horde import dynamic_supervisor
-from otpy.runtime.scheduler import GreenProcess
 from otpy.testing import eventually
 from tests.helpers.nodes import cluster as cluster
 from tests.horde.carts import Store, horde_spec

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from otpy import Busy, CallTimeout, NotHandled, aio, gen_server, horde, process, task
+from otpy._runtime.limits import REPORT_INTERVAL
+from otpy._runtime.mailbox import queue_length
 from otpy.horde._routing.addresses import ROUTER
 from otpy.horde._routing.targets import Targets
-from otpy.runtime.limits import REPORT_INTERVAL
-from otpy.runtime.mailbox import queue_length
 from tests.helpers.switching import eager_switching as eager_switching
 from tests.horde.carts import Cart, ThreadCart, processes
 from tests.horde.key_shop import A, B, errors

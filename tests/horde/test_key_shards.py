@@ -21,7 +21,7 @@ from otpy import (
     self_pid,
     task,
 )
-from otpy.distribution.codec import DecodeError
+from otpy._distribution.codec import DecodeError
 from otpy.horde import dynamic_supervisor
 from otpy.horde._children import supervision
 from otpy.horde._children.local_child import ChildTerm

@@ -14,7 +14,8 @@ from uuid import UUID
 import pytest
 
 from otpy import GenServer, formerly, horde
-from otpy.distribution.codec import encode_stored
+from otpy._distribution.codec import encode_stored
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage import archive, browsing
 from otpy.horde._storage._machines.books import Books, Receipt, Task
@@ -27,7 +28,6 @@ from otpy.horde._storage.table import LAST_TIME, MAX_STATE, RowRefused, StateRow
 from otpy.horde._storage.task_rows import COUNTED_BYTES, first_troubled
 from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tools import views
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import FORMATS
 from tests.helpers.waiting import until

@@ -1,8 +1,8 @@
 """When a caller may send to the process of a key directly, and not through its node's router."""
 
 from otpy import self_pid
+from otpy._runtime._current import current
 from otpy.horde._routing.targets import Targets
-from otpy.runtime._current import current
 from tests.horde.carts import Cart
 
 KEY, CHILD = ("carts", b"ann"), (Cart, "ann")

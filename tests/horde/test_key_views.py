@@ -11,8 +11,8 @@ from uuid import UUID
 
 import pytest
 
+from otpy._inspection._key_labels import key_from, label_of
 from otpy.horde._tools.views import JsonForm
-from otpy.inspection._key_labels import key_from, label_of
 
 
 @dataclass

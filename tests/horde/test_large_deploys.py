@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from otpy import Exit, Ok, process, self_pid
-from otpy.crdt._machines.exchange import MANY_KEYS, Exchange
-from otpy.crdt.replica import Replica
+from otpy._crdt._machines.exchange import MANY_KEYS, Exchange
+from otpy._crdt.replica import Replica
 from otpy.horde._hosting.host import AT_ONCE, KeyHost
 from otpy.horde._key.horde import find
 from otpy.horde._members.same_store import StoreReplica

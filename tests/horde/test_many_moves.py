@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import Exit, process
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._children import moves
 from otpy.horde._hosting.host import KeyHost
 from otpy.horde._key._machines.key_records import KeyRecords, Moved

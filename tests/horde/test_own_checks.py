@@ -7,11 +7,11 @@ from queue import SimpleQueue
 import pytest
 
 from otpy import GenServer, Ok, StoreError, gen_server, horde, process, task
+from otpy._runtime._current import current
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_checks import RowChecks
 from otpy.horde._storage.table import Table
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.horde.key_tables import POOLED, only
 from tests.horde.key_tables import db as db

@@ -440,8 +440,8 @@ def test_names_of_a_killed_node_are_removed_when_it_is_back(sim):
 
 
 def _table(name):
+    from otpy._runtime._current import current
     from otpy.horde._registry.server import find
-    from otpy.runtime._current import current
 
     return find(current().node, name)[1]
 

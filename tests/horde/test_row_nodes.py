@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import BadArgument, MaybeHandled, StartError, StoreRefused, horde, process
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.sql import Locked, RowRefused
 from otpy.horde._storage.table import Table

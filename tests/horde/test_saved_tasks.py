@@ -27,9 +27,9 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.distribution.codec import encode_stored
+from otpy._distribution.codec import encode_stored
+from otpy._runtime._current import current
 from otpy.horde._key.horde import Hordes
-from otpy.runtime._current import current
 from tests.horde import workers
 from tests.horde.carts import Store
 from tests.horde.key_shop import A, errors

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from tests.horde.scripts import run_script
 
 PRELUDE = """

@@ -8,11 +8,11 @@ import pytest
 import sqlalchemy as sa
 
 from otpy import GenServer, Ok, StoreError, gen_server, horde, process, supervisor, task
+from otpy._runtime._current import current
 from otpy.horde._key.horde import find
 from otpy.horde._storage.lane_order import SLOW_TIME
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.horde.key_tables import DATABASE, only
 from tests.horde.key_tables import db as db

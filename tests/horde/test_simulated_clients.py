@@ -13,6 +13,7 @@ from random import Random
 import pytest
 
 from otpy import CallExit, ChildError, NotRegistered, StartError, gen_server, process
+from otpy._simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
 from otpy.horde import dynamic_supervisor
 from otpy.horde._children._machines.entry_index import EntryIndex
 from otpy.horde._children._machines.supervisor import Children
@@ -20,7 +21,6 @@ from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._registry import server as registry_server
 from otpy.horde._registry._machines.names import Names
 from otpy.node import list_ as list_nodes
-from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
 from tests.helpers.simulations import in_parts
 from tests.horde.shop import add, close_shop, logged, name, open_shop, running
 from tests.simulation.searches import Search, breaks_within

@@ -12,12 +12,12 @@ from random import Random
 import pytest
 
 from otpy import CallTimeout, ChildError, StartError, process
-from otpy.crdt._machines.exchange import Exchange
+from otpy._crdt._machines.exchange import Exchange
+from otpy._simulation.faults import Busy, Crash, OneWay, Partition, Pause
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._children._machines.supervisor import Children
 from otpy.horde._key.horde import find
 from otpy.horde._members._machines.liveness import Liveness
-from otpy.simulation.faults import Busy, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import CallExit, NotRegistered
 from tests.helpers.seeds import batches
 from tests.horde.children import Worker, running, start

@@ -14,7 +14,8 @@ from random import Random
 import pytest
 
 from otpy import MaybeHandled, NotHandled, Ok, OtpyError, Reply, horde, process
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
+from otpy._simulation.faults import KINDS
 from otpy.horde import dynamic_supervisor
 from otpy.horde._hosting.shards import Shards
 from otpy.horde._hosting.waker import Waker
@@ -22,7 +23,6 @@ from otpy.horde._key.loop import KeyLoop
 from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._routing._machines.routes import Routes
 from otpy.horde._storage.sqlite import twin_of
-from otpy.simulation.faults import KINDS
 from tests.helpers.simulations import in_parts
 from tests.horde.carts import Cart, SavedCart, Store, processes, start
 from tests.horde.key_shop import enlarge_map

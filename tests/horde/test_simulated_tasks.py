@@ -14,7 +14,7 @@ from random import Random
 import pytest
 
 from otpy import GenServer, Ok, OtpyError, Stop, StoreError, gen_server, horde, process
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from otpy.horde._hosting.waker import Waker
 from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._storage import archive

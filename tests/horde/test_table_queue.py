@@ -6,10 +6,10 @@ from queue import SimpleQueue
 import pytest
 
 from otpy import StoreError, task
+from otpy._runtime._current import current
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Write
-from otpy.runtime._current import current
 from otpy.testing import eventually
 
 PATIENT = 30.0  # seconds

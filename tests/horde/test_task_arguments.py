@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from otpy import GenServer, gen_server
-from otpy.distribution.codec import encode_stored
+from otpy._distribution.codec import encode_stored
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks.methods import saved_request
 from otpy.horde._tools.task_arguments import arguments_of

@@ -11,7 +11,7 @@ import tenacity.asyncio
 from tenacity import TryAgain, retry_if_exception_type, stop_after_attempt, stop_never, wait_fixed
 
 from otpy import MaybeHandled, Stop, gen_server, horde, process, supervisor
-from otpy.behaviours._methods import MethodCall
+from otpy._behaviours._methods import MethodCall
 from otpy.horde._routing.repeats import FAIL_TASK, OWNER
 from otpy.horde._tasks.ids import DerivedIds
 from otpy.testing import eventually

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from otpy import StartError
-from otpy.distribution.codec import DecodeError
+from otpy._distribution.codec import DecodeError
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._tasks.traces import LINK
 from tests.helpers.paths import FORMATS

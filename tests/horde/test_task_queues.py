@@ -10,7 +10,7 @@ import pytest
 from tenacity import stop_after_attempt, stop_after_delay, wait_fixed
 
 from otpy import BadArgument, Ok, StoreError, horde, process, self_pid, supervisor
-from otpy.distribution.codec import DecodeError
+from otpy._distribution.codec import DecodeError
 from otpy.horde._children import supervision
 from otpy.horde._hosting import answers, host, table_watch
 from otpy.horde._hosting import start as key_start

@@ -16,7 +16,7 @@ from otpy import (
     gen_server,
     horde,
 )
-from otpy.inspection.details import details
+from otpy._inspection.details import details
 from otpy.testing import eventually
 from otpy.tools.look.finding import Short
 from otpy.tools.look.inspect import described_process

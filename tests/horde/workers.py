@@ -7,8 +7,8 @@ from typing import ClassVar
 import pytest
 
 from otpy import GenServer, NoReply, Ok, gen_server, horde, process
-from otpy.behaviours._methods import MethodCall
-from otpy.distribution.codec import decode
+from otpy._behaviours._methods import MethodCall
+from otpy._distribution.codec import decode
 from otpy.horde._routing.repeats import OWNER, TASK_COMMAND
 from otpy.horde._storage.row_body import unpacked
 from tests.horde.carts import Store

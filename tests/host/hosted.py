@@ -14,8 +14,8 @@ from contextlib import suppress
 
 import otpy
 from otpy import GenServer, Global, Ok, Reply, election, gen_server, process, supervisor
-from otpy.behaviours._singleton.claims import is_leaving
-from otpy.runtime._default import default_node, set_default_node
+from otpy._behaviours._singleton.claims import is_leaving
+from otpy._runtime._default import default_node, set_default_node
 from otpy.testing import eventually
 
 PATIENCE = 60.0

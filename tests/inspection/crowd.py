@@ -3,10 +3,10 @@
 from contextlib import contextmanager
 
 from otpy import Down, Node, process
-from otpy.inspection.overview import overview
-from otpy.inspection.processes import processes
-from otpy.inspection.tree import tree
-from otpy.runtime._watch.sampling import Sampling
+from otpy._inspection.overview import overview
+from otpy._inspection.processes import processes
+from otpy._inspection.tree import tree
+from otpy._runtime._watch.sampling import Sampling
 from tests.inspection import shop
 
 LOOKS = {

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from otpy.inspection.cluster import inspecting
+from otpy._inspection.cluster import inspecting
 from tests.inspection import shop
 
 A, B, C = (f"{short}@127.0.0.1" for short in "abc")

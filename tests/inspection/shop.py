@@ -15,7 +15,7 @@ from otpy import (
     gen_server,
     process,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 
 OPENED = threading.Event()
 CACHE = {"x1": 4, "x2": 1}

@@ -6,10 +6,10 @@ import time
 import pytest
 
 from otpy import Global, gen_server, node, start_node
+from otpy._inspection.cluster import Cluster, inspecting
+from otpy._inspection.merging import disputed, merged_names, unconnected_pairs, unled
+from otpy._runtime._current import current
 from otpy.discovery import Static
-from otpy.inspection.cluster import Cluster, inspecting
-from otpy.inspection.merging import disputed, merged_names, unconnected_pairs, unled
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.helpers.programs import PYTHON
 from tests.helpers.terminal import Terminal

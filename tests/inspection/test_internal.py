@@ -3,7 +3,7 @@
 from functools import partial
 
 from otpy import GenServer, agent, erpc, gen_server, process, supervisor, task
-from otpy.inspection.processes import processes
+from otpy._inspection.processes import processes
 from otpy.testing import assert_receive
 
 THREAD = None  # the class of the thread that the fixture has attached

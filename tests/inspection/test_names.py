@@ -29,15 +29,15 @@ from otpy import (
     start_mesh,
     supervisor,
 )
+from otpy._distribution.memory import Network
+from otpy._inspection.details import details
+from otpy._inspection.merging import merged_names
+from otpy._inspection.names import names
+from otpy._inspection.overview import overview
 from otpy.cron import MemoryLedger
-from otpy.distribution.memory import Network
 from otpy.election import Memory, MemoryServer
 from otpy.ets import Table
 from otpy.horde import dynamic_supervisor, registry
-from otpy.inspection.details import details
-from otpy.inspection.merging import merged_names
-from otpy.inspection.names import names
-from otpy.inspection.overview import overview
 from otpy.testing import eventually
 from otpy.tools.look.names import _disputed
 from tests.ra.machines import Counter

@@ -18,7 +18,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.inspection.overview import CRASH_LOOP_PERIOD, UNANSWERED_PERIOD, overview
+from otpy._inspection.overview import CRASH_LOOP_PERIOD, UNANSWERED_PERIOD, overview
 from otpy.testing import eventually
 
 

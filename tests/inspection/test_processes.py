@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 
 from otpy import process
-from otpy.inspection.merging import merged_processes
-from otpy.inspection.processes import SORTS
-from otpy.runtime._watch.sampling import Sampling
+from otpy._inspection.merging import merged_processes
+from otpy._inspection.processes import SORTS
+from otpy._runtime._watch.sampling import Sampling
 from otpy.testing import eventually
 from tests.helpers.forking import NODE
 from tests.helpers.programs import PYTHON
@@ -216,7 +216,7 @@ def test_cli_15_a_trace_of_too_much_ends_by_itself(start):
 
 TRACER = """
 import sys
-from otpy.inspection.cluster import inspecting
+from otpy._inspection.cluster import inspecting
 with inspecting(cookie=sys.argv[1], directory=sys.argv[2]) as cluster:
     for event in cluster.trace("b@127.0.0.1", "orders"):
         print(event, flush=True)

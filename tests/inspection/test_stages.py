@@ -3,8 +3,8 @@
 import pytest
 
 from otpy import GenStage, Node, gen_stage, process
+from otpy._inspection.details import details
 from otpy.gen_stage import BroadcastDispatcher, Consumer, Emit, Manual, Producer, ProducerConsumer
-from otpy.inspection.details import details
 from otpy.terms.plain import pid_text
 from otpy.testing import eventually
 from otpy.tools.look.finding import Short

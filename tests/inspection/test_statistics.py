@@ -7,14 +7,14 @@ import time
 import pytest
 
 from otpy import GenServer, Node, Ok, Reply, gen_server, process, start_mesh, supervisor
+from otpy._distribution.memory import Network
+from otpy._inspection.overview import overview
+from otpy._inspection.processes import processes
+from otpy._inspection.statistics import history, totals
+from otpy._inspection.tree import tree
+from otpy._runtime._watch import vitals
+from otpy._runtime._watch.sampling import SAMPLING_TIME, Sampling
 from otpy._system.clocks import own_cpu_clock
-from otpy.distribution.memory import Network
-from otpy.inspection.overview import overview
-from otpy.inspection.processes import processes
-from otpy.inspection.statistics import history, totals
-from otpy.inspection.tree import tree
-from otpy.runtime._watch import vitals
-from otpy.runtime._watch.sampling import SAMPLING_TIME, Sampling
 from otpy.testing import eventually
 from tests.runtime.clocks import ClockAhead
 

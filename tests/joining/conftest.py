@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from otpy.distribution.transport import Timings
+from otpy._distribution.transport import Timings
 from tests.joining.databases import Database
 
 

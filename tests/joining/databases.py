@@ -5,7 +5,7 @@ import time
 import pytest
 
 from otpy import asgi, start_node
-from otpy.distribution.transport import Timings
+from otpy._distribution.transport import Timings
 
 WAIT = 60.0
 LOOPBACK = "127.0.0.1"

@@ -7,14 +7,14 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
+from otpy._distribution._machines.handshake_queue import MAX_SILENT
+from otpy._distribution.cookie import signing_key
+from otpy._distribution.transport import Timings
+from otpy._distribution.zeromq import Wire
+from otpy._inspection.cluster import inspecting
 from otpy._joining import meeting
 from otpy._joining.roster import Row, proof_of
 from otpy._joining.setting import TABLES, TEST_COOKIE, kind_of
-from otpy.distribution._machines.handshake_queue import MAX_SILENT
-from otpy.distribution.cookie import signing_key
-from otpy.distribution.transport import Timings
-from otpy.distribution.zeromq import Wire
-from otpy.inspection.cluster import inspecting
 from otpy.testing import eventually
 from tests.joining.databases import LOOPBACK, WAIT, each_store
 

@@ -6,13 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from otpy import Node, NodeError, alembic_filter, global_, node, process
+from otpy._distribution.cookie import signing_key
+from otpy._distribution.start import MeshOptions, joining
+from otpy._inspection.cluster import inspecting
 from otpy._joining import listing
 from otpy._joining.roster import proof_of
 from otpy._joining.setting import TABLES, kind_of
-from otpy.distribution.cookie import signing_key
-from otpy.distribution.start import MeshOptions, joining
-from otpy.inspection.cluster import inspecting
-from otpy.runtime import _default
+from otpy._runtime import _default
 from otpy.testing import eventually
 from otpy.testing.proxy import Proxy
 from tests.helpers import programs

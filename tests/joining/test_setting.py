@@ -11,8 +11,8 @@ from contextlib import ExitStack
 import pytest
 
 from otpy import BadArgument, NodeError, asgi, start_node, wsgi
+from otpy._distribution.start import MeshOptions, joining
 from otpy.discovery import Static
-from otpy.distribution.start import MeshOptions, joining
 from otpy.testing import eventually
 from otpy.tools.cli import main
 from otpy.tools.look.connecting import where_to_look

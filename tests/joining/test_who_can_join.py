@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from otpy import NodeError, node
+from otpy._distribution.transport import Timings
 from otpy._joining.listing import TableListing
 from otpy._joining.roster import FRESH_TIME
-from otpy.distribution.transport import Timings
 from tests.across.docs.output import shows
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON, own_home

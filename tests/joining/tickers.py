@@ -14,7 +14,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.runtime._ending import origins
+from otpy._runtime._ending import origins
 
 NAME = Global("report")
 

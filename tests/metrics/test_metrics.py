@@ -29,15 +29,15 @@ from otpy import (
     supervisor,
     telemetry,
 )
-from otpy.cluster import start
+from otpy._cluster import start
+from otpy._distribution.memory import Network
+from otpy._inspection.cluster import inspecting
+from otpy._inspection.overview import overview
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.cron import Cron, MemoryLedger
-from otpy.distribution.memory import Network
 from otpy.election import Leader, Memory, MemoryServer
-from otpy.inspection.cluster import inspecting
-from otpy.inspection.overview import overview
 from otpy.metrics import _collector as collector
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 from otpy.testing import eventually
 from tests.helpers import needs
 from tests.helpers.nodes import COOKIE

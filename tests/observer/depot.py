@@ -6,8 +6,8 @@ from datetime import timedelta
 from tenacity import wait_fixed
 
 from otpy import GenServer, Ok, Supervisor, gen_server, horde, process, supervisor
+from otpy._runtime._current import current
 from otpy.cron import Cron
-from otpy.runtime._current import current
 from tests.observer.shop import Leader, idle
 from tests.tools import mail_shop
 

@@ -16,11 +16,11 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy._inspection import answers
+from otpy._inspection.answers import Subjects
+from otpy._runtime._current import current
 from otpy.cron import Cron
-from otpy.inspection import answers
-from otpy.inspection.answers import Subjects
 from otpy.observer.poller import POLL_INTERVAL
-from otpy.runtime._current import current
 
 MARKUP = "<img src=x onerror=document.title='broken'>"
 QUESTIONS = []

@@ -10,7 +10,8 @@ from contextlib import contextmanager, nullcontext
 
 import pytest
 
-from otpy.inspection.cluster import inspecting
+from otpy._inspection.cluster import inspecting
+from otpy._runtime._watch.vitals import Record
 from otpy.observer import pages
 from otpy.observer import poller as poller_module
 from otpy.observer.application import STATIC
@@ -18,7 +19,6 @@ from otpy.observer.event_texts import describe_event, news
 from otpy.observer.headers import POLICY
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import list_problems
-from otpy.runtime._watch.vitals import Record
 from otpy.testing import eventually
 from tests.helpers.time_limits import within
 from tests.observer import shop

@@ -212,7 +212,7 @@ def signal_main(number=signal.SIGUSR1):
 
 
 def is_parked(pid):
-    from otpy.runtime._current import current
+    from otpy._runtime._current import current
 
     return bool(current().node.procs[pid].waiting)
 

@@ -9,9 +9,9 @@ from typing import get_args, get_origin, is_typeddict
 import pytest
 
 from otpy import CallExit, gen_server, start_node
+from otpy._runtime.signatures import annotations
 from otpy.peer._forwarding import LOCAL, MODULES
 from otpy.peer._pickling import is_handle
-from otpy.runtime.signatures import annotations
 from otpy.terms.values import ByName, CalledBack
 from tests.helpers.peer_forks import use
 from tests.peer import copied

@@ -28,9 +28,9 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.inspection.tree import tree
+from otpy._inspection.tree import tree
+from otpy._runtime.reports import originals_of
 from otpy.peer import _commands
-from otpy.runtime.reports import originals_of
 from otpy.testing import Simulation, eventually
 from tests.helpers import programs
 from tests.helpers.os_processes import runs

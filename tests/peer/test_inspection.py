@@ -3,8 +3,8 @@
 import pytest
 
 from otpy import gen_server, pool, process, self_pid, supervisor
-from otpy.inspection.processes import processes
-from otpy.inspection.tree import tree
+from otpy._inspection.processes import processes
+from otpy._inspection.tree import tree
 from otpy.tools.look.tree import _lines
 from tests.peer.servers import Named, Server, ask, hang, os_pid
 

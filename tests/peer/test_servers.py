@@ -27,7 +27,7 @@ from otpy import (
     self_pid,
     sys,
 )
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 from otpy.testing import eventually
 from tests.helpers.peer_forks import exists
 from tests.peer import callers

@@ -21,7 +21,7 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.behaviours.isolation import IsolatedFunction, TimeLimit
+from otpy._behaviours.isolation import IsolatedFunction, TimeLimit
 from otpy.testing import eventually
 from tests.helpers.os_processes import children_of
 from tests.helpers.peer_forks import exists

@@ -25,9 +25,9 @@ from otpy import (
     self_pid,
     start_node,
 )
-from otpy.behaviours.results import UNSET
-from otpy.distribution.codec import DecodeError, decode, encode, write
-from otpy.distribution.codec.format import DATA
+from otpy._behaviours.results import UNSET
+from otpy._distribution.codec import DecodeError, decode, encode, write
+from otpy._distribution.codec.format import DATA
 from otpy.ets import ANY
 from otpy.peer._wire import Packed, pack
 from otpy.terms.atom import Atom

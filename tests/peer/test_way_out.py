@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from otpy import Down, gen_server, pool, process, self_pid, supervisor, task
+from otpy._runtime._ending.term import Term
 from otpy.peer._program import EXIT_TIMEOUT
-from otpy.runtime._ending.term import Term
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
 from tests.helpers.paths import ROOT

@@ -17,7 +17,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import Simulation
 from tests.helpers.simulations import simulated as simulated
 

@@ -1,8 +1,8 @@
 """What the tests of presence run on their nodes."""
 
 from otpy import Presence, node, presence, process
+from otpy._runtime._current import current
 from otpy.presence._server import find
-from otpy.runtime._current import current
 
 ROOM = "room"
 DIFFS = []  # what this node's ``Users`` was called with

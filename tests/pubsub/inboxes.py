@@ -3,8 +3,8 @@
 from functools import partial
 
 from otpy import GenServer, Ok, Reply, gen_server, pg, process, pubsub, self_pid
+from otpy._runtime._current import current
 from otpy.pubsub import _server as _pubsub_server
-from otpy.runtime._current import current
 
 TOPIC = "news"
 

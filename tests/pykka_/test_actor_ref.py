@@ -30,7 +30,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.runtime import actor_refs
+from otpy._runtime import actor_refs
 from otpy.testing.assertions import eventually
 
 # Whoever has a reference needs no link.

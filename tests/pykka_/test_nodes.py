@@ -61,7 +61,7 @@ def test_a_reference_does_not_move_to_another_running_node(node):
 def test_a_plain_thread_finds_what_it_has_started_on_a_former_default_node(tmp_path):
     program = """
 from otpy import GenServer, gen_server, process
-from otpy.runtime._default import set_default_node
+from otpy._runtime._default import set_default_node
 
 pid = gen_server.start(GenServer, None, name="server")
 set_default_node(None)  # as at the end of a test that has a node of its own

@@ -3,7 +3,7 @@
 import pykka
 
 from otpy import process, pykka_child
-from otpy.runtime.reports import shown_process
+from otpy._runtime.reports import shown_process
 from otpy.testing import eventually
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from otpy import Pid, gen_server, process, pykka_child, supervisor
 from otpy._pykka import ActorServer
-from otpy.runtime.actor_refs._futures import AwaitableFuture
+from otpy._runtime.actor_refs._futures import AwaitableFuture
 from otpy.testing import eventually
 from tests.pykka_.actors import WAIT, Library, Overdue, awaited, crash
 

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from otpy import ra
+from otpy._runtime._current import current
 from otpy.ra._system import Members
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 from tests.ra.machines import Counter, value

@@ -9,7 +9,7 @@ from dataclasses import make_dataclass
 import pytest
 
 from otpy import At, node, process, ra, sys
-from otpy.distribution.codec import common_fingerprint, encode_released
+from otpy._distribution.codec import common_fingerprint, encode_released
 from otpy.ra import _agreement, _applier, _member, _state_checks
 from otpy.ra._system import Members
 from otpy.testing import eventually

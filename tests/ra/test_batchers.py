@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from otpy import At, Node, Pid, node, process, ra, self_pid
+from otpy._runtime._current import current
 from otpy.ra._batcher import MANY_CALLERS, MAX_COMMANDS, Batchers
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import BatchedCommand, CommandBatch
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.helpers.nodes import COOKIE
 from tests.ra.clusters import with_election_timeouts

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from otpy import At, process, ra
-from otpy.distribution.codec import encode
+from otpy._distribution.codec import encode
+from otpy._runtime._current import current
 from otpy.ra._checkpoints import CheckpointFiles, CheckpointsInMemory
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import Membership
 from otpy.ra._system import Members
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.helpers.paths import FORMATS
 from tests.ra.clusters import with_election_timeouts, with_timings

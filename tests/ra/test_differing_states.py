@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 import pytest
 
 from otpy import ra, self_pid
-from otpy.distribution.codec import encode_released
+from otpy._distribution.codec import encode_released
 from otpy.ra import _agreement
 from tests.distribution.graphs import Frozen
 from tests.helpers.simulations import simulated  # noqa: F401 - a fixture

@@ -19,10 +19,10 @@ from otpy import (
     start_node,
 )
 from otpy import election as elections
+from otpy._distribution.codec import decode_exact
+from otpy._runtime._current import current_or_none
 from otpy._system import clocks
-from otpy.distribution.codec import decode_exact
 from otpy.ra._election import ttl_of
-from otpy.runtime._current import current_or_none
 from otpy.testing import eventually
 from otpy.testing.suites import ElectionSuite
 from tests.election.overlap_suite import OverlapSuite

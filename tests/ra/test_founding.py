@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from otpy import At, BadArgument, Node, StartError, gen_server, process, ra, supervisor
-from otpy.distribution.start import start_mesh
+from otpy._distribution.start import start_mesh
 from otpy.ra import _founding
 from otpy.ra._formats import write_origin
 from otpy.ra._machines.messages import Membership

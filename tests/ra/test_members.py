@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from otpy import At, gen_server, process, ra, sys
+from otpy._runtime._current import current
 from otpy.ra import _transfers
 from otpy.ra._system import Members, SystemState
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.ra.clusters import ELECTION_TIMEOUT, with_election_timeouts, with_timings
 from tests.ra.machines import Counter, Large, value

@@ -20,13 +20,13 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.distribution.codec import encode
+from otpy._distribution.codec import encode
+from otpy._runtime._current import current
 from otpy.ra import _member
 from otpy.ra._machines.messages import NOTHING, Membership
 from otpy.ra._machines.state import Write
 from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, Members
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.ra.clusters import ELECTION_TIMEOUT, with_election_timeouts, with_timings
 from tests.ra.machines import Counter, Wanting, fail, value, wrong_oddly

@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import At, process, ra, self_pid, sys
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import Cluster, eventually
 from tests.ra.machines import Diary, Echo, value
 

@@ -1,8 +1,8 @@
 """Who sends a command, as the members tell clients apart."""
 
 from otpy import Node
+from otpy._runtime._current import current
 from otpy.ra._requests import next_number
-from otpy.runtime._current import current
 
 
 def first_of(name):

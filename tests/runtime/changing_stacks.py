@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from greenlet import getcurrent, greenlet
 
-from otpy.runtime._watch.frames import frames, frames_of_job, frames_of_task
-from otpy.runtime._watch.interrupt import frames_of
-from otpy.runtime.scheduler import GreenProcess
+from otpy._runtime._watch.frames import frames, frames_of_job, frames_of_task
+from otpy._runtime._watch.interrupt import frames_of
+from otpy._runtime.scheduler import GreenProcess
 
 DEPTH, READS = 60, 300
 

@@ -1,6 +1,6 @@
 """A clock that a test puts forward, for what a node does only after a while."""
 
-from otpy.runtime.ports import SystemClock
+from otpy._runtime.ports import SystemClock
 
 
 class ClockAhead(SystemClock):

@@ -29,8 +29,8 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._current import current
-from otpy.runtime._watch import debugger
+from otpy._runtime._current import current
+from otpy._runtime._watch import debugger
 from otpy.testing import eventually
 
 TIMEOUT = 0.6  # seconds; the test stays at each breakpoint for longer

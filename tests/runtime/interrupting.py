@@ -27,7 +27,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 
 PATIENCE = 30.0

@@ -14,7 +14,7 @@ from typing import Any
 
 import otpy
 from otpy import Node
-from otpy.runtime.offload import Pool
+from otpy._runtime.offload import Pool
 from otpy.terms.signals import ExitSignal
 
 CODE = str(Path(otpy.__file__).parent)

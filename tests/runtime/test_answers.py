@@ -23,11 +23,11 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.runtime import _answer_index
-from otpy.runtime._answer_index import Cursor
-from otpy.runtime._current import current
-from otpy.runtime.mailbox import hold, put_back, queued, take_all
-from otpy.runtime.waiting import take_answer
+from otpy._runtime import _answer_index
+from otpy._runtime._answer_index import Cursor
+from otpy._runtime._current import current
+from otpy._runtime.mailbox import hold, put_back, queued, take_all
+from otpy._runtime.waiting import take_answer
 from otpy.terms.messages import Response
 from tests.helpers.work import counted
 from tests.runtime.limited import suspended

@@ -29,7 +29,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.runtime.node import Node
+from otpy._runtime.node import Node
 from otpy.terms.reasons import Crash
 from otpy.testing import assert_receive, assert_received, eventually
 

@@ -11,10 +11,10 @@ from unittest.mock import Mock, patch
 import pytest
 
 from otpy import At, GenServer, Ok, gen_server, process, registry
-from otpy.runtime._ending.term import Term
-from otpy.runtime.process_state import NodeGone
-from otpy.runtime.reports import initial_call
-from otpy.runtime.scheduler import Scheduler
+from otpy._runtime._ending.term import Term
+from otpy._runtime.process_state import NodeGone
+from otpy._runtime.reports import initial_call
+from otpy._runtime.scheduler import Scheduler
 from otpy.terms.signals import DownSignal, MonitorSignal
 
 

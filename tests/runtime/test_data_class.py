@@ -7,7 +7,7 @@ import pickle
 import pytest
 
 from otpy import BadArgument, ChildSpec, Crash, Global, NodeDown, NodeUp, phash2
-from otpy.runtime.connections import SessionUp
+from otpy._runtime.connections import SessionUp
 
 
 def test_the_functions_of_dataclasses_take_them():

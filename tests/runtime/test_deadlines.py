@@ -3,8 +3,8 @@
 import asyncio
 
 from otpy import CallTimeout, GenServer, Ok, aio, gen_server, process
-from otpy.runtime import scheduler, timers
-from otpy.runtime.tasks import ARM_DELAY
+from otpy._runtime import scheduler, timers
+from otpy._runtime.tasks import ARM_DELAY
 from tests.runtime.limited import Thread, paused
 
 FAR = 3600.0  # seconds

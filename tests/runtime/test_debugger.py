@@ -23,9 +23,9 @@ from otpy import (
     sys,
     task,
 )
-from otpy.runtime._current import current
-from otpy.runtime._watch import stalls
-from otpy.runtime._watch.debugger import is_prompt_open
+from otpy._runtime._current import current
+from otpy._runtime._watch import stalls
+from otpy._runtime._watch.debugger import is_prompt_open
 from tests.election.fixtures import nodes as nodes
 
 TIMEOUT = 0.4  # seconds

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from otpy import Node, gen_server, process, registry, self_pid
-from otpy.runtime.disposal import Disposal
+from otpy._runtime.disposal import Disposal
 from otpy.testing import eventually
 from tests.helpers.free_threads import needs_prompt_destructors
 from tests.runtime.echo import Echo

@@ -12,9 +12,9 @@ import pykka
 import pytest
 
 from otpy import Down, GenServer, Node, Ok, gen_server, process, self_pid
-from otpy.inspection.rows import work
-from otpy.runtime._watch.debugger import _threads_at_prompt
-from otpy.runtime._watch.frames import frames_of_job
+from otpy._inspection.rows import work
+from otpy._runtime._watch.debugger import _threads_at_prompt
+from otpy._runtime._watch.frames import frames_of_job
 from otpy.testing import eventually
 
 SENDING = """

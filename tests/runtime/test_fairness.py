@@ -17,8 +17,8 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.runtime.scheduler import TIME_SLICE
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime.scheduler import TIME_SLICE
+from otpy._simulation.scheduler import Simulation
 from tests.runtime.clocks import ManualClock
 
 STEPS = 60  # fewer than any count that ends a turn

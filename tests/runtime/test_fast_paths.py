@@ -29,14 +29,14 @@ from otpy import (
     task,
     tracing,
 )
-from otpy.behaviours import _server_loop
-from otpy.distribution.routing import Routing
-from otpy.runtime import delivery, tasks
-from otpy.runtime._current import current
-from otpy.runtime._replies import REPLY_TIMED_OUT, await_reply, give_up
-from otpy.runtime.process_state import Interrupted
-from otpy.runtime.tasks import awaited_result, run_sync
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._behaviours import _server_loop
+from otpy._distribution.routing import Routing
+from otpy._runtime import delivery, tasks
+from otpy._runtime._current import current
+from otpy._runtime._replies import REPLY_TIMED_OUT, await_reply, give_up
+from otpy._runtime.process_state import Interrupted
+from otpy._runtime.tasks import awaited_result, run_sync
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.terms.signals import CallSignal, CastSignal, Message, ReplySignal
 from tests.helpers.nodes import COOKIE
 from tests.helpers.nodes import cluster as cluster
@@ -335,25 +335,25 @@ def test_only_these_modules_begin_a_call():
         if BEGINS_CALL.search(path.read_text("utf-8"))
     }
     assert found == {
-        "runtime/process_state.py",
+        "_runtime/process_state.py",
         # These suspend a pending call.
-        "behaviours/_start.py",
+        "_behaviours/_start.py",
         "gen_server.py",
-        "runtime/_replies.py",
-        "runtime/offload.py",
-        "simulation/sandbox_threads.py",
+        "_runtime/_replies.py",
+        "_runtime/offload.py",
+        "_simulation/sandbox_threads.py",
         # This is not used while a call is pending.
         "ra/_batcher.py",
         # No signal handler runs these as a process that has a pending call.
         "aio/_functions.py",
         "pool/_server.py",
-        "runtime/actor_refs/_sending.py",
+        "_runtime/actor_refs/_sending.py",
     }
 
 
 def test_only_the_process_record_adds_to_a_mailbox():
     assert {name: found for name, tree in trees() if (found := adders(tree))} == {
-        "runtime/process_state.py": {"append", "extend", "put_first", "put_back", "_fail_calls"},
+        "_runtime/process_state.py": {"append", "extend", "put_first", "put_back", "_fail_calls"},
         # This puts back what it has just taken.
-        "runtime/mailbox.py": {"take_all"},
+        "_runtime/mailbox.py": {"take_all"},
     }

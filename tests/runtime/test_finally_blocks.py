@@ -1,6 +1,6 @@
 """The lines of ``finally`` blocks are found in the bytecode, and no others."""
 
-from otpy.runtime._watch.finally_blocks import finally_lines
+from otpy._runtime._watch.finally_blocks import finally_lines
 
 SOURCE = """
 def run(work, lock):

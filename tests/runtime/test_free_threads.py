@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 
 from otpy import Down, GenServer, Ok, ets, gen_server, pg, process, registry, self_pid, task
-from otpy.inspection.answers import answer
-from otpy.runtime._watch.interrupt import frames_of
+from otpy._inspection.answers import answer
+from otpy._runtime._watch.interrupt import frames_of
 from tests.helpers import programs
 from tests.helpers.free_threads import needs_free_threads
 from tests.runtime import changing_stacks

@@ -17,7 +17,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 from otpy.testing import assert_received, refute_received
 from tests.runtime.clocks import ManualClock
 from tests.runtime.echo import Echo

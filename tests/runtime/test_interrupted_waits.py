@@ -24,8 +24,8 @@ from otpy import (
 )
 from otpy import node as nodes
 from otpy import sys as sys_
-from otpy.runtime._current import current
-from otpy.runtime.process_state import Interrupted
+from otpy._runtime._current import current
+from otpy._runtime.process_state import Interrupted
 from tests.helpers.nodes import cluster as cluster
 from tests.horde.meters import Meter
 from tests.runtime.echo import Echo

@@ -3,8 +3,8 @@
 import threading
 import time
 
-from otpy.runtime import handlers
-from otpy.runtime.handlers import HandlerThread
+from otpy._runtime import handlers
+from otpy._runtime.handlers import HandlerThread
 
 
 def test_a_call_that_was_taken_but_has_not_begun_is_waited_for(monkeypatch):

@@ -5,9 +5,9 @@ from collections import deque
 import pytest
 
 from otpy import Down, Node, aio, gen_server, process, self_pid, sys, task
-from otpy.runtime._current import current
-from otpy.runtime._watch import vitals
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime._current import current
+from otpy._runtime._watch import vitals
+from otpy._simulation.scheduler import Simulation
 from otpy.testing import capture_log, eventually
 from tests.helpers.work import counted, fewest_steps
 from tests.runtime.limited import SERVERS, Thread, got, length, paused, suspended

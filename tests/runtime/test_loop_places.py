@@ -10,8 +10,8 @@ from textwrap import indent
 import pytest
 
 from otpy import ProcessExit, process, task
-from otpy.runtime._current import current
-from otpy.runtime._watch.interrupt import PendingExit, PendingExits
+from otpy._runtime._current import current
+from otpy._runtime._watch.interrupt import PendingExit, PendingExits
 from otpy.testing import eventually
 
 HEADS = ["while True:", "while goes_on():", "for _ in iter(goes_on, 0):"]

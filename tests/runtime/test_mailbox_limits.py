@@ -39,12 +39,12 @@ from otpy import (
     task,
     timer,
 )
-from otpy.behaviours._loop import OwnItem
+from otpy._behaviours._loop import OwnItem
+from otpy._runtime._current import current
+from otpy._runtime.limits import BYPASSING, REPORT_INTERVAL
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.scheduler import Simulation
 from otpy.gen_stage._loop import HANDLERS
-from otpy.runtime._current import current
-from otpy.runtime.limits import BYPASSING, REPORT_INTERVAL
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.scheduler import Simulation
 from otpy.testing import capture_log, eventually
 from tests.across.conformance.runner import run as run
 from tests.runtime.limited import (

@@ -22,10 +22,10 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime._current import current
-from otpy.runtime._ending.phases import runs_code
-from otpy.runtime._ending.term import Term
-from otpy.runtime.spawning import launch
+from otpy._runtime._current import current
+from otpy._runtime._ending.phases import runs_code
+from otpy._runtime._ending.term import Term
+from otpy._runtime.spawning import launch
 from otpy.testing import eventually
 
 

@@ -1,7 +1,7 @@
 """Each kind of one-time warning has a name and a limit of its own."""
 
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import LAST_OF_KIND, MAX_WARNINGS, warn_once
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import LAST_OF_KIND, MAX_WARNINGS, warn_once
 from otpy.testing import Simulation
 from tests.helpers.logs import warnings_in
 

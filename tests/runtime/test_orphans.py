@@ -19,8 +19,8 @@ from otpy import (
     gen_server,
     process,
 )
-from otpy.runtime._ending import orphans
-from otpy.runtime.threads import ThreadProcess
+from otpy._runtime._ending import orphans
+from otpy._runtime.threads import ThreadProcess
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.runtime.watched import Toolbox, spin, spin_deeper, spin_until

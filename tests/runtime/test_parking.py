@@ -3,9 +3,9 @@
 import threading
 
 from otpy import Down, Node, Pid, process, self_pid
-from otpy.runtime._current import current_or_none
-from otpy.runtime.process_state import Process
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime._current import current_or_none
+from otpy._runtime.process_state import Process
+from otpy._simulation.scheduler import Simulation
 
 MANY = 1500  # each deeper than the other, they would be far beyond the recursion limit
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 
 from otpy import Down, ProcessExit, WouldBlockLoop, gen_server, process, self_pid
-from otpy.runtime.threads import put_from
+from otpy._runtime.threads import put_from
 
 FORKING = """
 import ctypes, os, sys

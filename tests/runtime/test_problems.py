@@ -7,10 +7,10 @@ import threading
 import pytest
 
 from otpy import Node, process
-from otpy.runtime import problems
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime import problems
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
+from otpy._simulation.scheduler import Simulation
 
 LOG = logger("otpy.test")
 

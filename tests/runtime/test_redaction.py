@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from otpy import BadArgument, Crash, StoreError
-from otpy.runtime.logger import logger
+from otpy._runtime.logger import logger
 from otpy.terms.secrets import redacted, trimmed, without
 from otpy.terms.texts import shown, shown_address, text_of, traceback_of
 

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, Crash, GenServer, NoReply, Ok, Reply, gen_server, process, supervisor
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy.terms.plain import reason_text
 from otpy.testing import capture_log, eventually
 from otpy.testing.plugin import Reports

@@ -6,9 +6,9 @@ import threading
 import pytest
 
 from otpy import Down, GenServer, NoReply, Ok, aio, gen_server, process
-from otpy.runtime._current import TASK_PROCESS, THREAD
-from otpy.runtime.process_state import Leave
-from otpy.runtime.threads import LockedProcess
+from otpy._runtime._current import TASK_PROCESS, THREAD
+from otpy._runtime.process_state import Leave
+from otpy._runtime.threads import LockedProcess
 
 
 async def receive_later():

@@ -11,7 +11,7 @@ import pluggy
 import pytest
 
 from otpy import Node, gen_server
-from otpy.runtime._watch.interrupt import (
+from otpy._runtime._watch.interrupt import (
     callback_of,
     frames_of,
     is_own,
@@ -19,7 +19,7 @@ from otpy.runtime._watch.interrupt import (
     outwards,
     package_of,
 )
-from otpy.runtime.node import Node as OtpysOwn
+from otpy._runtime.node import Node as OtpysOwn
 from tests.runtime.watched import Holder, compute
 
 

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from otpy import BadArgument, Node, node, process, start_node
-from otpy.runtime._current import has_gil
-from otpy.runtime._watch import switch_interval
-from otpy.runtime._watch.switch_interval import Lateness
+from otpy._runtime._current import has_gil
+from otpy._runtime._watch import switch_interval
+from otpy._runtime._watch.switch_interval import Lateness
 from otpy.testing import eventually
 from tests.runtime.watched import spin_until
 

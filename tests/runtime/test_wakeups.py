@@ -9,11 +9,11 @@ from itertools import count
 import pytest
 
 from otpy import GenServer, Ok, Reply, gen_server, process, task
+from otpy._runtime import _wakeups
+from otpy._runtime._current import current
+from otpy._runtime.process_state import REPLY, RUNNING
+from otpy._runtime.source_lines import OTPY
 from otpy._system import semaphores
-from otpy.runtime import _wakeups
-from otpy.runtime._current import current
-from otpy.runtime.process_state import REPLY, RUNNING
-from otpy.runtime.source_lines import OTPY
 from otpy.testing import eventually
 from tests.helpers.free_threads import IS_FREE_THREADED, needs_free_threads
 

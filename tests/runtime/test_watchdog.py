@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from otpy import Down, Node, Pid, Ref, gen_server, process, self_pid, supervisor
-from otpy.runtime._watch.interrupt import Interrupter, frames_of, may_end
-from otpy.runtime.scheduler import GreenProcess
+from otpy._runtime._watch.interrupt import Interrupter, frames_of, may_end
+from otpy._runtime.scheduler import GreenProcess
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports

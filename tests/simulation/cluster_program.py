@@ -10,8 +10,8 @@ from random import Random
 from typing import Any
 
 from otpy import GenServer, Global, NoReply, Ok, Reply, gen_server, process, self_pid, supervisor
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.faults import draw_schedule
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.faults import draw_schedule
 from otpy.testing import disk
 
 NAMES = ("a@sim", "b@sim", "c@sim")

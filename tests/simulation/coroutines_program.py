@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 from otpy import GenServer, Ok, Reply, aio, process, self_pid
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 
 NAMES = ("a@sim", "b@sim")
 LOG: list[str] = []

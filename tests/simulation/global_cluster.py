@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from random import Random
 
 from otpy import GenServer, Global, Ok, Pid, gen_server, self_pid, supervisor
-from otpy.runtime._current import current
-from otpy.runtime.process_state import Process
-from otpy.simulation.faults import Break, Busy, Crash, Pause
+from otpy._runtime._current import current
+from otpy._runtime.process_state import Process
+from otpy._simulation.faults import Break, Busy, Crash, Pause
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation
 from tests.simulation.searches import NAMES, Search, at_rest

@@ -7,8 +7,8 @@ none keeps a request, a grant or a claim that is over.
 import random
 
 from otpy import Exit, OtpyError, Pid, ProcessExit, erpc, global_, process
+from otpy._simulation.faults import Break, OneWay
 from otpy.global_ import _GlobalNames
-from otpy.simulation.faults import Break, OneWay
 from otpy.testing import ClusterSimulation
 from tests.simulation.searches import NAMES, Search
 

@@ -8,8 +8,8 @@ one holds, every node knows it, and the members change when that is asked for.
 import random
 
 from otpy import CallTimeout, global_, process
-from otpy.runtime._current import current
-from otpy.simulation.faults import ClockSkew, Crash, OneWay, Partition, Pause
+from otpy._runtime._current import current
+from otpy._simulation.faults import ClockSkew, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import BadArgument, NotRegistered, QuorumError
 from otpy.testing import ClusterSimulation
 from tests.simulation import lease_cluster

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from otpy import GenServer, Global, Ok, Pid, gen_server, global_, self_pid, supervisor
-from otpy.runtime._current import current
-from otpy.simulation.faults import SKEW, ClockSkew, Crash, OneWay, Partition, Pause
+from otpy._runtime._current import current
+from otpy._simulation.faults import SKEW, ClockSkew, Crash, OneWay, Partition, Pause
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation
 from tests.simulation.searches import NAMES, Search

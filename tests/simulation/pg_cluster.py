@@ -24,8 +24,8 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy._runtime._current import current
 from otpy.pg import _machine as machine
-from otpy.runtime._current import current
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation
 from tests.simulation.searches import NAMES, Search, at_rest

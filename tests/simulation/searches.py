@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any
 
-from otpy.simulation.faults import KINDS, Fault, Schedule, draw_schedule
+from otpy._simulation.faults import KINDS, Fault, Schedule, draw_schedule
 from otpy.testing import ClusterSimulation, simulate
 
 NAMES = ("a@sim", "b@sim", "c@sim")

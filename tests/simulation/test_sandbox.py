@@ -482,7 +482,7 @@ def test_a_finalizer_may_clean_up_what_an_earlier_test_has_left(tmp_path: Path) 
 
 
 def test_every_name_is_put_back_also_after_nested_runs() -> None:
-    from otpy.simulation import sandbox_stdlib
+    from otpy._simulation import sandbox_stdlib
 
     def inner() -> Any:
         return Simulation(2).run(lambda: time.time())

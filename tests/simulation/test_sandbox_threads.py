@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from otpy import GenServer, Ok, gen_server, process, self_pid
-from otpy.runtime._current import current
-from otpy.simulation.sandbox import here
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime._current import current
+from otpy._simulation.sandbox import here
+from otpy._simulation.scheduler import Simulation
 from otpy.terms.errors import NotSimulated
 
 A, B = NAMES = ("a@sim", "b@sim")

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from otpy import global_, process
-from otpy.simulation.faults import Break, ClockSkew, Crash, Fault, OneWay, Partition, Pause
-from otpy.simulation.search import smallest
+from otpy._simulation.faults import Break, ClockSkew, Crash, Fault, OneWay, Partition, Pause
+from otpy._simulation.search import smallest
 from otpy.terms.errors import BadArgument
 from otpy.testing import ClusterSimulation, SimulationFailed, simulate
 from tests.simulation import lease_cluster

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from otpy import GenServer, Ok, gen_server, process, self_pid
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.faults import ClockSkew, Crash, Pause
-from otpy.simulation.scheduler import NodeClock, VirtualClock
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.faults import ClockSkew, Crash, Pause
+from otpy._simulation.scheduler import NodeClock, VirtualClock
 from otpy.terms.errors import BadArgument
 from tests.simulation.bodies import ticks
 

@@ -8,10 +8,10 @@ from weakref import ref as weakref
 import pytest
 
 from otpy import Global, Node, Pid, gen_server, global_, node, process, supervisor
-from otpy.distribution.memory import Network
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._distribution.memory import Network
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import start_mesh
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.terms.errors import AddressInUse, NodeNameTaken
 from otpy.terms.names import NO_NODE
 from otpy.testing.assertions import eventually

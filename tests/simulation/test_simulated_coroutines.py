@@ -31,8 +31,8 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.scheduler import Simulation
 from otpy.testing.plugin import Reports
 from tests.simulation import coroutines_program as program
 

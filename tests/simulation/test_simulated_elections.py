@@ -13,10 +13,10 @@ from random import Random
 import pytest
 
 from otpy import Ok, Pid, process, self_pid, supervisor
+from otpy._runtime._current import current
+from otpy._simulation.faults import ClockSkew, Crash, Pause
 from otpy.election import Leader, Memory, MemoryServer
 from otpy.election import _machine as machine
-from otpy.runtime._current import current
-from otpy.simulation.faults import ClockSkew, Crash, Pause
 from otpy.terms.errors import StoreError
 from otpy.terms.signals import ExitSignal
 from tests.helpers.simulations import in_parts

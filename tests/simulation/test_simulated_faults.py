@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from otpy import At, Down, Exit, NodeDown, node, process, self_pid
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.disk import Disk
-from otpy.simulation.faults import (
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.disk import Disk
+from otpy._simulation.faults import (
     KINDS,
     Break,
     ClockSkew,

@@ -10,9 +10,9 @@ import pytest
 
 from otpy import Pid
 from otpy import global_ as driver
+from otpy._simulation.faults import OneWay
 from otpy.global_._machines import names as g
 from otpy.global_._machines.names import Registration
-from otpy.simulation.faults import OneWay
 from otpy.testing import simulate
 from tests.global_.pure.global_mistakes import (
     ForgetsNodeDown,

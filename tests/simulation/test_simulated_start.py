@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from otpy import GenServer, Ok, gen_server, process, self_pid, supervisor
-from otpy.runtime._current import current
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.faults import Crash
+from otpy._runtime._current import current
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.faults import Crash
 from otpy.terms.errors import NodeError, StartError
 from otpy.testing import simulate
 

@@ -27,16 +27,16 @@ from otpy import (
     supervisor,
     telemetry,
 )
-from otpy.distribution.memory import Network
-from otpy.distribution.start import start_mesh
+from otpy._distribution.memory import Network
+from otpy._distribution.start import start_mesh
+from otpy._runtime._watch import vitals
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.election import Leader, Memory, MemoryServer
 from otpy.gen_stage import Emit, Producer
 from otpy.horde import dynamic_supervisor as horde
 from otpy.pubsub import _server as _pubsub_server
-from otpy.runtime._watch import vitals
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.plain import pid_text
 from otpy.testing import eventually
 from tests.cluster.flooding import FAR, far, flood, freeze

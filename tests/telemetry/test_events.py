@@ -23,8 +23,8 @@ from otpy import (
     supervisor,
     telemetry,
 )
-from otpy.runtime import events, handlers
-from otpy.runtime.events import Events
+from otpy._runtime import events, handlers
+from otpy._runtime.events import Events
 from otpy.terms.plain import class_name, plain, reason_text
 from otpy.testing import eventually
 from tests.helpers import programs

@@ -22,7 +22,7 @@ from otpy import (
     registry,
     supervisor,
 )
-from otpy.inspection._key_labels import key_from, label_of
+from otpy._inspection._key_labels import key_from, label_of
 from otpy.terms.hashing import phash2
 
 REFUSAL = "nested more than 200 levels deep"

@@ -34,9 +34,9 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy._distribution.mesh import Mesh
+from otpy._runtime._current import current
 from otpy._system.signals import process_exists
-from otpy.distribution.mesh import Mesh
-from otpy.runtime._current import current
 from otpy.testing import Cluster, ClusterFailed, eventually
 from otpy.testing._fork_server import ForkServer
 from tests.helpers.os_processes import states_of

@@ -3,9 +3,9 @@
 import pytest
 
 from otpy import BadArgument, NotSendable, node, start_node
+from otpy._distribution.directory import Directory
+from otpy._distribution.memory import Network
 from otpy.discovery import Entry, LocalDirectory, Static
-from otpy.distribution.directory import Directory
-from otpy.distribution.memory import Network
 from otpy.testing import Cluster, eventually
 from tests.helpers.ports import free_port
 from tests.testing import drill_program as shop

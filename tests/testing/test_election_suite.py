@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from otpy import StoreError
+from otpy._simulation.scheduler import VirtualClock
 from otpy.election.store import Acquired, Holder, Lost, Store, Taken
-from otpy.simulation.scheduler import VirtualClock
 from otpy.testing.suites import _elections
 
 REQUESTS = ["acquire", "renewal", "release", "withdrawal"]

@@ -5,8 +5,8 @@ from itertools import pairwise
 import pytest
 
 from otpy import process, self_pid
-from otpy.runtime._current import current
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime._current import current
+from otpy._simulation.scheduler import Simulation
 from otpy.testing import aio as awaited
 from otpy.testing import assert_receive, eventually, refute_receive
 from otpy.testing._timeouts import Timeouts

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from otpy.cluster.start import start_node
+from otpy._cluster.start import start_node
 from otpy.testing.assertions import eventually
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON, own_home

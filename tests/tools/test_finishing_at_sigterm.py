@@ -4,7 +4,7 @@ import signal
 
 CARTS = """
 from otpy import GenServer, NoReply, Ok, aio, gen_server, process, task
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 from shop import tell
 

@@ -9,8 +9,8 @@ import urllib.request
 import pytest
 
 from otpy import Node
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.testing import eventually
 from otpy.tools.run.health import Health, serve
 

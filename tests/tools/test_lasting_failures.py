@@ -10,7 +10,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from otpy import metrics
-from otpy.inspection.cluster import inspecting
+from otpy._inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from tests.helpers import needs

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from otpy import task
-from otpy.behaviours.isolation import StopSignal
+from otpy._behaviours.isolation import StopSignal
 from otpy.testing import eventually
 from otpy.tools.run._lead import OnceProgram, parse
 from tests.helpers.os_processes import children_of, runs

@@ -5,17 +5,17 @@ import re
 from contextlib import nullcontext
 
 from otpy import Node
-from otpy.inspection.cluster import Cluster
-from otpy.inspection.overview import MAX_WARNINGS, overview
+from otpy._inspection.cluster import Cluster
+from otpy._inspection.overview import MAX_WARNINGS, overview
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import list_problems
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 
 LOG = logger("otpy.test")
 PROBLEM = (
-    "otpy.runtime.problems.Problem(node, otpy.runtime.problems.Logger('shop'), 'store', 'orders', "
+    "otpy._runtime.problems.Problem(node, otpy._runtime.problems.Logger('shop'), 'store', 'orders', "
     "outlives=True)"
 )
 CAUSE = "postgresql://app:hunter2@db/shop is down\x1b[2J"

@@ -447,7 +447,7 @@ def test_run_14_and_16_probes_tell_why_it_is_not_ready(run):
 def test_run_14_the_node_is_reported_ready_once_after_its_tree(run, tmp_path):
     (tmp_path / "ready.py").write_text(
         "from shop import Worker, tell\n"
-        "from otpy.runtime._current import current\n"
+        "from otpy._runtime._current import current\n"
         "class Late(Worker):\n"
         "    def terminate(self, reason, arg):\n"
         "        for one in current().node.events.kept.since(event='node_ready'):\n"

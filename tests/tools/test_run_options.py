@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from otpy._distribution.cookie import cookie_of
 from otpy.discovery import Dns, Gossip, LocalDirectory, Static
-from otpy.distribution.cookie import cookie_of
 from otpy.terms.errors import BadArgument
 from otpy.tools.run.options import (
     OPTIONS,

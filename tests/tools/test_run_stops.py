@@ -79,8 +79,8 @@ children = [(Worker, "before"), (Busy, "it")]
 """
 WARNS_DURING_KILLS = """
 import threading
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
 from shop import Busy, process
 
 def warn_and_exit(*args, exit=process.exit):

@@ -32,7 +32,7 @@ ABORTED = 128 + signal.SIGABRT
 WORKER = """
 import ctypes, os, signal, threading
 import otpy
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 
 def wedge(seconds=600):
     os.write(1, b"wedges\\n")

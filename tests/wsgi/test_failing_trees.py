@@ -26,10 +26,10 @@ from otpy import (
     pubsub,
     supervisor,
 )
+from otpy._distribution._listing import NoDatabase
+from otpy._distribution.transport import NoNetlink
+from otpy._runtime._default import set_default_node
 from otpy.cron import Cron
-from otpy.distribution._listing import NoDatabase
-from otpy.distribution.transport import NoNetlink
-from otpy.runtime._default import set_default_node
 from otpy.testing import eventually
 from otpy.wsgi._tree import Host, Plan
 

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from otpy import wsgi
-from otpy.runtime._default import default_or_none
+from otpy._runtime._default import default_or_none
 from tests.django.projects import WAIT, fetch
 from tests.helpers.ports import free_port
 from tests.helpers.waiting import until

@@ -3,10 +3,10 @@
 import sys
 from typing import Any
 
+from otpy._runtime._ending import origins
+from otpy._runtime.framework import has_django_settings
 from otpy.election._fence import hooks
 from otpy.election._fence.guard import unsupported
-from otpy.runtime._ending import origins
-from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import BadArgument, WouldBlockLoop
 from otpy.terms.plain import class_name
 
@@ -140,8 +140,8 @@ async def fence_async(database: object) -> None:
     For any other argument, this does the same as ``election.fence``.
     """
     if _is_instance(database, "psycopg.AsyncConnection"):
+        from otpy._runtime.tasks import run_sync
         from otpy.election._fence.for_connections import AsyncConnectionGuard
-        from otpy.runtime.tasks import run_sync
 
         await run_sync(AsyncConnectionGuard(database).fence)
     else:

@@ -1,8 +1,8 @@
 """The time after a ``Leader``'s term, in which its timers and messages must not write."""
 
+from otpy._runtime._ending.term import Term
 from otpy.election._elector import ElectedTerm
 from otpy.election._fence.mark import Mark, ReadOnly
-from otpy.runtime._ending.term import Term
 from otpy.terms.errors import LeaseLost
 from otpy.terms.texts import shown
 

@@ -5,11 +5,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from otpy._runtime._ending import origins
+from otpy._runtime.tasks import awaited_result
 from otpy.election._fence import hooks
 from otpy.election._fence.guard import Guard, Transaction
 from otpy.election._fence.leases import marks_of
-from otpy.runtime._ending import origins
-from otpy.runtime.tasks import awaited_result
 from otpy.terms.errors import BadArgument, OtpyError
 
 # Relies on internals of psycopg: a connection's ``_tpc``. Without that attribute, a two-phase

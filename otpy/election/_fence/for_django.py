@@ -15,10 +15,10 @@ from typing import Any
 from django import db
 from django.conf import settings
 
+from otpy._runtime._ending import origins
 from otpy.election._fence.guard import Guard, Transaction, unsupported
 from otpy.election._fence.leases import marks_of
 from otpy.election._fence.places import PLACES, Place
-from otpy.runtime._ending import origins
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address
 

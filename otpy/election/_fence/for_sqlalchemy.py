@@ -15,11 +15,11 @@ from sqlalchemy import Connection, Engine
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.util import await_only
 
+from otpy._runtime._ending import origins
 from otpy.election._fence.guard import SLOT_CONNECTION, Guard, Transaction, unsupported
 from otpy.election._fence.leases import marks_of
 from otpy.election._fence.places import PLACES, Place
 from otpy.election._fence.statements import is_write
-from otpy.runtime._ending import origins
 from otpy.terms.errors import BadArgument, LeaseLost
 
 # Relies on internals of pg8000: a connection's ``_transaction_status``. Without that attribute, a

@@ -9,6 +9,8 @@ from functools import partial
 from typing import Any, Self, TypeVar
 from weakref import WeakKeyDictionary
 
+from otpy._runtime._ending import origins
+from otpy._runtime._mistakes import warning_named
 from otpy._stores.postgres import sqlstate
 from otpy.election._fence import leases, side_effects
 from otpy.election._fence.leases import Marks
@@ -25,8 +27,6 @@ from otpy.election._fence.places import (
 )
 from otpy.election._fence.statements import first_word, has_query, is_control, text_of
 from otpy.election._reports import LOG
-from otpy.runtime._ending import origins
-from otpy.runtime._mistakes import warning_named
 from otpy.terms.errors import BadArgument, LeaseLost, OtpyError
 
 T = TypeVar("T")

@@ -16,12 +16,12 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours.isolation import repeat_in_isolated_terms
+from otpy._behaviours.isolation import repeat_in_isolated_terms
+from otpy._runtime._ending import origins
+from otpy._runtime._ending.loans import lend_to_thread, run_in_terms
+from otpy._runtime._ending.term import Term
 from otpy.election._fence import jobs
 from otpy.election._fence.places import PLACES, Place
-from otpy.runtime._ending import origins
-from otpy.runtime._ending.loans import lend_to_thread, run_in_terms
-from otpy.runtime._ending.term import Term
 from otpy.terms.errors import BadArgument
 from otpy.terms.values import type_of
 

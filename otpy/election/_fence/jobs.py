@@ -6,12 +6,12 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from otpy._runtime._ending import origins
+from otpy._runtime._ending.loans import run_in_terms
+from otpy._runtime._ending.term import Term
 from otpy.election._fence import leases
 from otpy.election._fence.mark import Mark, ReadOnly
 from otpy.election._reports import LOG
-from otpy.runtime._ending import origins
-from otpy.runtime._ending.loans import run_in_terms
-from otpy.runtime._ending.term import Term
 from otpy.terms.errors import LeaseLost
 from otpy.terms.texts import shown
 

@@ -7,8 +7,9 @@ import time
 from abc import ABC, abstractmethod
 from itertools import takewhile
 
+from otpy._behaviours._singleton.name_term import NameTerm
+from otpy._runtime._ending.term import Term
 from otpy._stores.postgres import NO_RIGHT, NO_SCHEMA, NO_TABLE
-from otpy.behaviours._singleton.name_term import NameTerm
 from otpy.election._elector import ElectedTerm
 from otpy.election._fence.followers import FormerTerm
 from otpy.election._fence.mark import NOT_THE_HOLDER, Mark, ReadOnly
@@ -17,7 +18,6 @@ from otpy.election._fence.statements import is_write
 from otpy.election._fence.sweep import RIGHT_TO_LIST
 from otpy.election._messages import CheckHolder
 from otpy.election._stand_ins import stand_in
-from otpy.runtime._ending.term import Term
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import LeaseLost, OtpyError, StoreRefused
 from otpy.terms.names import Global

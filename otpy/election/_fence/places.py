@@ -11,11 +11,11 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
+from otpy._runtime._ending.term import Term
+from otpy._runtime.node import Node
 from otpy._stores.address import url_key
 from otpy._stores.postgres import is_lasting, quoted
 from otpy._stores.postgres_driver import database_of
-from otpy.runtime._ending.term import Term
-from otpy.runtime.node import Node
 from otpy.terms.errors import StoreError
 
 Ask = Callable[[str], Sequence[Any]]  # returns the only row of a query

@@ -5,12 +5,12 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from otpy import process
+from otpy._runtime._current import current
 from otpy._stores.address import Url, url_key
 from otpy._system import clocks
 from otpy.election._shared.jobs import Job, Request
 from otpy.election._shared.pool import Link, Locked, Pool
 from otpy.election._shared.service import Services, ask_service
-from otpy.runtime._current import current
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import ReceiveTimeout, StoreError
 

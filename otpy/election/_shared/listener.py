@@ -6,6 +6,8 @@ from functools import partial
 from typing import Any
 
 from otpy import process
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
 from otpy._stores.address import Url, url_key
 from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL
@@ -13,8 +15,6 @@ from otpy.election._shared.pool import Disconnected
 from otpy.election._shared.service import Question, Service, ask_service
 from otpy.election._shared.stores import SharedStore
 from otpy.election.store import Watch
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import ReceiveTimeout, StartError, StoreError
 from otpy.terms.messages import Down, Exit

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import process
+from otpy._runtime._current import current
+from otpy._runtime.spawning import launch
 from otpy._system import clocks
 from otpy._system.thread_locks import RLock
-from otpy.runtime._current import current
-from otpy.runtime.spawning import launch
 from otpy.terms.errors import ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid

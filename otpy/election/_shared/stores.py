@@ -4,15 +4,15 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar
 
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.logger import logger
 from otpy._stores.address import Url
 from otpy._system import clocks
 from otpy.election._rows import Row, RowStore
 from otpy.election._shared.client import Busy, Client, attempts
 from otpy.election._shared.pool import Link, Locked
 from otpy.election.store import Acquired, Lost, Now, Store, StoreElection, Taken, Undecided
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.election")
 L = TypeVar("L", bound=Link)

@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Mapping
 
+from otpy._runtime.arguments import check_flag
 from otpy.election.store import LONGEST_NAME
-from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
 
 # A bid's row is named after its election. It has a candidate of the bidder. The token of a firm

@@ -9,8 +9,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from otpy import process
-from otpy.behaviours._singleton.name_term import NameTerm
-from otpy.behaviours._ticker import Ticker
+from otpy._behaviours._singleton.name_term import NameTerm
+from otpy._behaviours._ticker import Ticker
+from otpy._runtime._current import current
+from otpy._runtime.problems import Problem
+from otpy._runtime.spawning import launch
 from otpy.election._elector import ElectedTerm, Elections, Elector, Leads, Options
 from otpy.election._messages import Surrendered, TermRecord, Why
 from otpy.election._reports import LOG
@@ -19,9 +22,6 @@ from otpy.election._ticks.giving_way import give_way
 from otpy.election._ticks.store import election_of
 from otpy.election.store import TTL, Fence
 from otpy.global_._base_lease import Lease
-from otpy.runtime._current import current
-from otpy.runtime.problems import Problem
-from otpy.runtime.spawning import launch
 from otpy.terms.errors import StoreRefused
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text

@@ -7,11 +7,11 @@ database itself, at whose end the nodes also reconnect at different times.
 from collections.abc import Callable
 
 from otpy import erpc, process
-from otpy.behaviours._singleton.claims import Claims, name_key
-from otpy.behaviours._singleton.name_term import NameTerm
+from otpy._behaviours._singleton.claims import Claims, name_key
+from otpy._behaviours._singleton.name_term import NameTerm
+from otpy._inspection.answers import answer
 from otpy.election._reports import LOG
 from otpy.election._ticks.rights import QUESTION, TIMEOUT
-from otpy.inspection.answers import answer
 
 INTERVAL = 3.0  # seconds between two questions to the other nodes
 CONFIRMATIONS = 3  # answers in a row; the holder has tried to reconnect between the first and last

@@ -7,15 +7,15 @@ healthy. So each node takes a lease of its own once, and gives it back.
 from contextlib import suppress
 from typing import Any
 
-from otpy.behaviours._singleton.claims import Claims, name_key
+from otpy._behaviours._singleton.claims import Claims, name_key
+from otpy._inspection.answers import Subjects
+from otpy._runtime._current import current
+from otpy._runtime._role import lacks_database
+from otpy._runtime.node import Node
 from otpy.election._reports import cause_text
 from otpy.election._requests import ask_once
 from otpy.election._ticks.store import TickStore, election_of
 from otpy.election.store import Acquired
-from otpy.inspection.answers import Subjects
-from otpy.runtime._current import current
-from otpy.runtime._role import lacks_database
-from otpy.runtime.node import Node
 from otpy.terms.errors import StoreError, StoreRefused
 
 QUESTION = "may_take_ticks"

@@ -10,11 +10,11 @@ from collections.abc import Hashable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from otpy._runtime._role import Role
+from otpy._runtime.node import Node
 from otpy.election._in_database import election_at
 from otpy.election._shared.stores import TableStore
 from otpy.election.store import TTL, Acquired, Holder, Lost, Now, Store, StoreElection, Taken
-from otpy.runtime._role import Role
-from otpy.runtime.node import Node
 from otpy.terms._doubling import Doubling
 
 PREFIX = "otpy ticks "  # of the names of these rows

@@ -3,10 +3,10 @@
 from datetime import UTC
 from typing import Any
 
+from otpy._runtime._current import THREAD, current, current_or_none
 from otpy._system.dates import datetime, utc_time
 from otpy.horde._api.frozen_dates import date_of, note_delay, time_for_date
 from otpy.horde._key.durable_loop import DurableLoop
-from otpy.runtime._current import THREAD, current, current_or_none
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds

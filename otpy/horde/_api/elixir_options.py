@@ -1,6 +1,6 @@
 """The options of Elixir's Horde that otpy refuses, and what to write instead."""
 
-from otpy.behaviours.child_spec import UnknownOption
+from otpy._behaviours.child_spec import UnknownOption
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping

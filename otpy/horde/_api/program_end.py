@@ -1,12 +1,13 @@
 """What durable servers have to finish when a program exits with running nodes: casts and saves.
 
-``behaviours/_ends/program.py`` waits for this work together with that of all other servers.
+``_behaviours/_ends/program.py`` waits for this work together with that of all other servers.
 """
 
 from functools import partial
 
-from otpy.behaviours._ends.program import SUBJECTS
-from otpy.behaviours._loop import BehaviourLoop
+from otpy._behaviours._ends.program import SUBJECTS
+from otpy._behaviours._loop import BehaviourLoop
+from otpy._runtime.node import Node
 from otpy.horde._hosting.unfinished import POLL_INTERVAL, UnfinishedCasts, saved_loops
 from otpy.horde._key.durable_loop import DurableLoop
 from otpy.horde._key.horde import Hordes
@@ -16,7 +17,6 @@ from otpy.horde._routing.addresses import ROUTER, possible_hosts
 from otpy.horde._routing.key_values import KeyedChild, described
 from otpy.horde._routing.router import cause
 from otpy.horde._routing.targets import Targets
-from otpy.runtime.node import Node
 
 
 def register() -> None:

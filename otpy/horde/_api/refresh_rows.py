@@ -4,14 +4,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import gen_server
+from otpy._runtime._current import current_for_blocking
+from otpy._runtime.arguments import check_timeout
 from otpy.horde._api.requests import TIMEOUT, Timeout, checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._children.reports import LOG
 from otpy.horde._routing.table_questions import REFRESH_ROWS, ask_table
 from otpy.horde._rows.row import row_of
 from otpy.horde._storage.refresh import RefreshedPage
-from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown

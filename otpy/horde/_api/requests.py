@@ -4,9 +4,12 @@ from contextlib import suppress
 from typing import Any, overload
 
 from otpy import gen_server
-from otpy.behaviours._requests import Request, Untyped
-from otpy.behaviours._singleton.handover import call_once, call_waiting
-from otpy.distribution.codec import PLAIN, encode
+from otpy._behaviours._requests import Request, Untyped
+from otpy._behaviours._singleton.handover import call_once, call_waiting
+from otpy._distribution.codec import PLAIN, encode
+from otpy._runtime._current import THREAD, current, current_for_blocking, current_or_none
+from otpy._runtime.arguments import check_timeout
+from otpy._runtime.process_state import Process
 from otpy.horde._children.member import Name
 from otpy.horde._key.copies import copy_of_request
 from otpy.horde._key.durable_loop import DurableLoop
@@ -28,9 +31,6 @@ from otpy.horde._routing.targets import Targets
 from otpy.horde._rows.row import ClassRows, check_rows_of
 from otpy.horde._storage.turns import LENDABLE_TURN, lending
 from otpy.horde._tasks.request_ids import Id, call_with_id
-from otpy.runtime._current import THREAD, current, current_for_blocking, current_or_none
-from otpy.runtime.arguments import check_timeout
-from otpy.runtime.process_state import Process
 from otpy.terms._nesting import check_depth
 from otpy.terms.errors import (
     BadArgument,

@@ -5,7 +5,9 @@ from itertools import chain
 from typing import Any
 
 from otpy import gen_server
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
+from otpy._runtime._current import current_for_blocking
+from otpy._runtime.arguments import check_timeout
 from otpy.horde._api.requests import TIMEOUT, Timeout, check_stored, checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._key.horde import Hordes
@@ -15,8 +17,6 @@ from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.sql import RowRefused, Rows
 from otpy.horde._storage.stored_key import StoredKey, stored_key
-from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown

@@ -7,11 +7,12 @@ from typing import Any, TypeVar, overload
 from uuid import UUID
 
 from otpy import process
+from otpy._behaviours._methods import MethodCall, request_name, unmarked
+from otpy._behaviours._requests import Request, Untyped
+from otpy._distribution.codec import decode, encode_hashed, encode_stored, encode_whole
+from otpy._distribution.codec._copying import copied
+from otpy._runtime._current import current_or_none
 from otpy._system.dates import datetime
-from otpy.behaviours._methods import MethodCall, request_name, unmarked
-from otpy.behaviours._requests import Request, Untyped
-from otpy.distribution.codec import decode, encode_hashed, encode_stored, encode_whole
-from otpy.distribution.codec._copying import copied
 from otpy.horde._api.alarms import timestamp
 from otpy.horde._api.frozen_dates import time_for_date
 from otpy.horde._api.requests import checked_key
@@ -28,7 +29,6 @@ from otpy.horde._tasks._machines.schedule import MAX_BYTES, MAX_TASKS
 from otpy.horde._tasks.attempts import TASK_ID, why_unfit
 from otpy.horde._tasks.methods import method_of, saved_method, saved_request, unwrapped, why_unknown
 from otpy.horde._tasks.traces import saved_trace
-from otpy.runtime._current import current_or_none
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, TooManyTasks
 from otpy.terms.plain import sendable

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from otpy.crdt._machines.replicated_map import Key
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy._crdt._machines.replicated_map import Key
+from otpy._distribution.codec import DecodeError, decode, encode
+from otpy._runtime.process_state import From
 from otpy.gen_server import reply
 from otpy.horde._children._machines.entries import FINAL, Entry
 from otpy.horde._children.member import Member
-from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
 from otpy.terms.texts import shown
 

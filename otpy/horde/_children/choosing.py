@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import process
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.crdt._machines.replicated_map import Key
-from otpy.runtime.reports import reason_of
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._crdt._machines.replicated_map import Key
+from otpy._runtime.reports import reason_of
 from otpy.terms.messages import Down
 from otpy.terms.pid import Ref
 from otpy.terms.plain import reason_text

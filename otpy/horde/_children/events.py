@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.crdt._machines.replicated_map import Key
-from otpy.distribution.codec import DecodeError, decode
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._crdt._machines.replicated_map import Key
+from otpy._distribution.codec import DecodeError, decode
+from otpy._runtime._current import current
 from otpy.horde._children.member import Member
-from otpy.runtime._current import current
 from otpy.terms.plain import class_name, plain, reason_text
 from otpy.terms.values import is_tuple
 

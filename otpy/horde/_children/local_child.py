@@ -10,18 +10,18 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from otpy.behaviours._loop import BehaviourLoop
-from otpy.behaviours._machines.supervision import wants_restart
-from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.crdt._machines.replicated_map import Key
+from otpy._behaviours._loop import BehaviourLoop
+from otpy._behaviours._machines.supervision import wants_restart
+from otpy._behaviours._server_loop import Loop
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._crdt._machines.replicated_map import Key
+from otpy._runtime._current import current
+from otpy._runtime._ending.phases import runs_code
+from otpy._runtime._ending.term import Term
+from otpy._runtime.limits import detach_limit
+from otpy._runtime.mailbox import count_messages
+from otpy._runtime.process_state import Process
 from otpy.horde._children._machines.entry_index import EntryIndex
-from otpy.runtime._current import current
-from otpy.runtime._ending.phases import runs_code
-from otpy.runtime._ending.term import Term
-from otpy.runtime.limits import detach_limit
-from otpy.runtime.mailbox import count_messages
-from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 
 # The key of the ``LocalChild`` in the runner's process dictionary.

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from otpy.crdt._machines.replicated_map import Key
+from otpy._crdt._machines.replicated_map import Key
+from otpy._runtime.process_state import Process
 from otpy.horde._children._machines.supervisor import Children, Distribution
 from otpy.horde._children.choosing import Function
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._members.same_store import StoreReplica
-from otpy.runtime.process_state import Process
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 

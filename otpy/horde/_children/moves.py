@@ -29,15 +29,15 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import process
-from otpy.behaviours._requests import request_until
-from otpy.crdt._machines.replicated_map import Key
-from otpy.distribution.codec import encode_stored
+from otpy._behaviours._requests import request_until
+from otpy._crdt._machines.replicated_map import Key
+from otpy._distribution.codec import encode_stored
+from otpy._runtime._current import current, ends_caller
+from otpy._runtime.reports import reason_of, shown_reason
 from otpy.horde._children.local_child import LocalChild, callback, is_standby
 from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, Reports
 from otpy.horde._children.unsendable import explained
-from otpy.runtime._current import current, ends_caller
-from otpy.runtime.reports import reason_of, shown_reason
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, Response

@@ -4,11 +4,11 @@ An entry lists the names that its child registered during its start, and these s
 the child moves or restarts. If a running child unregisters a name, the entry must be updated.
 """
 
-from otpy.crdt._machines.replicated_map import Key
+from otpy._crdt._machines.replicated_map import Key
+from otpy._runtime.node import Node
 from otpy.horde._children._machines.supervisor import Children
 from otpy.horde._children.local_child import LocalChild
 from otpy.horde._registry.server import Registries
-from otpy.runtime.node import Node
 
 
 class ChildNames:

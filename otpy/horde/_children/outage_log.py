@@ -8,10 +8,10 @@ from math import inf
 from typing import Any
 from weakref import WeakValueDictionary
 
+from otpy._runtime.logger import Logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
 from otpy._system.thread_locks import RLock
-from otpy.runtime.logger import Logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
 
 # Seconds after the end of the logged problem in which the other hordes may still be recovering.
 RECOVERY_TIME = 10.0

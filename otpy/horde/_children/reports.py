@@ -7,17 +7,17 @@ per second for each cause, with the number of children and one example.
 import logging
 from collections.abc import Callable
 
-from otpy.behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
-from otpy.crdt._machines.replicated_map import Key
+from otpy._behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
+from otpy._crdt._machines.replicated_map import Key
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.mailbox import dropped_text
+from otpy._runtime.problems import Problem
+from otpy._runtime.unreadable import Unread
 from otpy.horde._children._machines.supervisor import Children
 from otpy.horde._children.events import child_text
 from otpy.horde._children.local_child import LocalChild
 from otpy.horde._members._machines.liveness import Liveness
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import dropped_text
-from otpy.runtime.problems import Problem
-from otpy.runtime.unreadable import Unread
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.supervisor")

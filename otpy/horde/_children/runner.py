@@ -20,9 +20,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from otpy import process, sys
-from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._machines.supervision import Child, admit
-from otpy.behaviours._supervision.children import (
+from otpy._behaviours._internal_server import InternalServer
+from otpy._behaviours._machines.supervision import Child, admit
+from otpy._behaviours._supervision.children import (
     ended_badly,
     failure_reason,
     note_end,
@@ -31,10 +31,13 @@ from otpy.behaviours._supervision.children import (
     start,
     stop_children,
 )
-from otpy.behaviours._supervision.dropped_casts import DroppedCasts
-from otpy.behaviours.results import Ok, Stop
-from otpy.crdt.values import loaded_or_cause
-from otpy.distribution.codec import decode_exact
+from otpy._behaviours._supervision.dropped_casts import DroppedCasts
+from otpy._behaviours.results import Ok, Stop
+from otpy._crdt.values import loaded_or_cause
+from otpy._distribution.codec import decode_exact
+from otpy._runtime._current import current
+from otpy._runtime.logger import logger
+from otpy._runtime.reports import shown_reason
 from otpy.dynamic_supervisor import ID
 from otpy.horde._children.local_child import (
     LOCAL_CHILD,
@@ -49,9 +52,6 @@ from otpy.horde._children.local_child import (
     local_child_of,
 )
 from otpy.horde._registry.server import Registries
-from otpy.runtime._current import current
-from otpy.runtime.logger import logger
-from otpy.runtime.reports import shown_reason
 from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import CallExit, CallTimeout, ReceiveTimeout
 from otpy.terms.messages import Down, Exit

@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from logging import WARNING
 
+from otpy._runtime.mailbox import dropped_text
 from otpy.horde._children.member import Member
 from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, counted
-from otpy.runtime.mailbox import dropped_text
 
 CONFIRM_TIMEOUT = 1.0  # seconds to wait for a peer to confirm the moves, if no state is at stake
 STATE_TIMEOUT = 5.0  # seconds to wait for a peer to confirm the moves, if state could be lost

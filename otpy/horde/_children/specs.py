@@ -5,8 +5,8 @@ must produce the same bytes. The second includes the field names, and is left ou
 nothing.
 """
 
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.distribution.codec import encode_hashed, encode_released, encode_stored
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._distribution.codec import encode_hashed, encode_released, encode_stored
 from otpy.terms.errors import NotSendable
 
 

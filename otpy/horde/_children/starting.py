@@ -3,13 +3,13 @@
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours._supervision.children import start_error
-from otpy.behaviours.child_spec import ChildSpec, check_not_elected
+from otpy._behaviours._supervision.children import start_error
+from otpy._behaviours.child_spec import ChildSpec, check_not_elected
+from otpy._runtime._current import current
+from otpy._runtime.node import Node
 from otpy.horde._children.member import NOT_READABLE, Member
 from otpy.horde._children.specs import named_spec, stored_spec
 from otpy.horde._registry.server import Registries
-from otpy.runtime._current import current
-from otpy.runtime.node import Node
 from otpy.terms.errors import CallTimeout, ChildError
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple

@@ -1,6 +1,6 @@
 """The advice in errors about a state that cannot be encoded for a save or a hand-off."""
 
-from otpy.distribution.codec.packing import UNKNOWN_TYPE_ADVICE
+from otpy._distribution.codec.packing import UNKNOWN_TYPE_ADVICE
 from otpy.terms.errors import NotSendable
 
 ON_SELF = (

@@ -9,7 +9,8 @@ from contextlib import suppress
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.distribution.codec import DecodeError, decode
+from otpy._distribution.codec import DecodeError, decode
+from otpy._runtime.process_state import From
 from otpy.horde._children._machines.entries import Entry
 from otpy.horde._children.runner import HURRY
 from otpy.horde._children.starting import add_child, add_encoded
@@ -30,7 +31,6 @@ from otpy.horde._routing._machines.search import (
     tick_interval,
 )
 from otpy.horde._routing.key_values import IGNORED
-from otpy.runtime.process_state import From
 from otpy.terms.errors import CallExit, ChildError, StartError, StoreError
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN

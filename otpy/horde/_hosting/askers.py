@@ -4,11 +4,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from otpy.behaviours._supervision.children import start_error
+from otpy._behaviours._supervision.children import start_error
+from otpy._runtime.process_state import From
 from otpy.gen_server import reply
 from otpy.horde._routing._machines.search import ABSENT, CRASHED, Answer, Start
 from otpy.horde._routing.key_values import IGNORED, LOAD_FAILED
-from otpy.runtime.process_state import From
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_word
 from otpy.terms.values import is_tuple

@@ -28,10 +28,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._machines.supervision import Child
-from otpy.behaviours._supervision.children import ended_badly, note_end, note_start, report
-from otpy.crdt._machines.replicated_map import Key
-from otpy.distribution.codec import DecodeError, decode, decode_exact
+from otpy._behaviours._machines.supervision import Child
+from otpy._behaviours._supervision.children import ended_badly, note_end, note_start, report
+from otpy._crdt._machines.replicated_map import Key
+from otpy._distribution.codec import DecodeError, decode, decode_exact
+from otpy._inspection.answers import Subjects
+from otpy._runtime._current import current
+from otpy._runtime.node import Node
 from otpy.horde._children import events
 from otpy.horde._children._machines.entries import name_epoch
 from otpy.horde._children.move import Move
@@ -45,9 +48,6 @@ from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, loop_of
 from otpy.horde._routing.key_values import LOAD_FAILED, KeyedChild
 from otpy.horde._routing.router import router
-from otpy.inspection.answers import Subjects
-from otpy.runtime._current import current
-from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument, ReceiveTimeout, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid

@@ -9,13 +9,13 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from otpy import gen_server
-from otpy.distribution.codec import encode
+from otpy._distribution.codec import encode
+from otpy._inspection.names import item
+from otpy._runtime._current import may_wait
+from otpy._runtime.node import Node
 from otpy.horde._children.reports import LOG
 from otpy.horde._key.horde import Hordes, LocalHorde, find
 from otpy.horde._routing.addresses import GATEWAY
-from otpy.inspection.names import item
-from otpy.runtime._current import may_wait
-from otpy.runtime.node import Node
 from otpy.terms.errors import NotRegistered
 from otpy.terms.pid import Pid
 

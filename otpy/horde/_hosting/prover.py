@@ -10,13 +10,13 @@ from contextlib import suppress
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._runtime._mistakes import warn_once
 from otpy.horde._members._machines.admission import Verdict
 from otpy.horde._routing.addresses import GATEWAY
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.proof_rows import MAX_ROWS, PROOF, new_proof, removal
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Write
-from otpy.runtime._mistakes import warn_once
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import CallExit, ReceiveTimeout, StoreError
 from otpy.terms.messages import Down

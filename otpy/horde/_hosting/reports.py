@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
-from otpy.crdt._machines.replicated_map import Key
-from otpy.distribution.codec import DecodeError, decode
+from otpy._crdt._machines.replicated_map import Key
+from otpy._distribution.codec import DecodeError, decode
+from otpy._runtime.problems import Problem
 from otpy.horde._children.reports import LOG, Reports, counted
 from otpy.horde._children.shutdown import Shutdown
 from otpy.horde._key.horde import LocalHorde
@@ -16,7 +17,6 @@ from otpy.horde._routing.key_values import (
     is_identity,
     key_text,
 )
-from otpy.runtime.problems import Problem
 from otpy.terms.plain import class_name
 
 SLOW_STORE = 5.0  # seconds after which a load or a save is reported as ``horde_store_slow``

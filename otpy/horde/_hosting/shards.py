@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any
 
 from otpy import process
-from otpy.crdt._machines.replicated_map import Key
+from otpy._crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.supervisor import Gone
 from otpy.horde._children.reports import LOG
 from otpy.horde._hosting.host import KeyHost

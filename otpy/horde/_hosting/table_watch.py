@@ -10,6 +10,9 @@ from contextlib import suppress
 from functools import partial
 
 from otpy import process
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.problems import Problem
 from otpy.horde._key._machines.life import ALARM_PAUSES
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.saving import LOG
@@ -20,9 +23,6 @@ from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
 from otpy.horde._storage.task_rows import first_troubled
 from otpy.horde._storage.trouble import trouble_text
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.problems import Problem
 from otpy.terms.errors import OtpyError, StoreError
 from otpy.terms.pid import Pid
 

@@ -19,6 +19,7 @@ from math import inf
 from operator import methodcaller
 
 from otpy import process
+from otpy._runtime.problems import Problem
 from otpy.horde._hosting.table_watch import TableWatch
 from otpy.horde._hosting.waking import Waking, Wakings, plan_of
 from otpy.horde._key.horde import LocalHorde
@@ -27,7 +28,6 @@ from otpy.horde._key.saving import LOG
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due, is_outage
 from otpy.horde._storage.table_store import TableStore
-from otpy.runtime.problems import Problem
 from otpy.terms.errors import ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid

@@ -12,8 +12,9 @@ from math import inf
 from typing import NamedTuple
 
 from otpy import process
+from otpy._distribution.codec import DecodeError
+from otpy._runtime.node import Node
 from otpy._system.thread_locks import RLock
-from otpy.distribution.codec import DecodeError
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
 from otpy.horde._key.graceful_stop import graceful_stop
 from otpy.horde._key.horde import LocalHorde
@@ -24,7 +25,6 @@ from otpy.horde._storage.row_names import RowNames, name_in
 from otpy.horde._storage.table import Due, StateRow
 from otpy.horde._tasks._machines.pool import Need, Wait, waits_of
 from otpy.horde._tasks.room import need_of
-from otpy.runtime.node import Node
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import CallTimeout, OtpyError, StoreError
 from otpy.terms.pid import Pid

@@ -9,7 +9,10 @@ from functools import cached_property, partial
 from itertools import islice
 from math import inf
 
-from otpy.behaviours._ends.program import EXIT_TIME
+from otpy._behaviours._ends.program import EXIT_TIME
+from otpy._runtime._current import current
+from otpy._runtime._ending.deadline import HORDE_SHARE, LAST_CASTS_TIME, SAVING, WORK, TreeTime
+from otpy._runtime._ending.term import has_lost_term
 from otpy.horde._hosting.key_move import SLOW_SAVE
 from otpy.horde._hosting.unfinished import (
     POLL_INTERVAL,
@@ -25,9 +28,6 @@ from otpy.horde._routing.router import DRAIN_SHARE
 from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.lanes import BATCHES
 from otpy.horde._tasks.runner import Run
-from otpy.runtime._current import current
-from otpy.runtime._ending.deadline import HORDE_SHARE, LAST_CASTS_TIME, SAVING, WORK, TreeTime
-from otpy.runtime._ending.term import has_lost_term
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 

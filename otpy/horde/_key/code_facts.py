@@ -8,10 +8,10 @@ from inspect import getattr_static, unwrap
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
-from otpy.behaviours._bytecode import closure_of, codes_in
-from otpy.behaviours._methods import RequestMethod
-from otpy.behaviours._outcomes import is_of_otpy
-from otpy.behaviours._read_only import is_of_program
+from otpy._behaviours._bytecode import closure_of, codes_in
+from otpy._behaviours._methods import RequestMethod
+from otpy._behaviours._outcomes import is_of_otpy
+from otpy._behaviours._read_only import is_of_program
 from otpy.terms.values import type_of
 
 # Relies on internals of CPython: the names of the opcodes that load variables and attributes, that

@@ -13,10 +13,10 @@ from threading import Lock
 from types import FunctionType, MappingProxyType, ModuleType
 from typing import Any
 
-from otpy.behaviours._bytecode import closure_of, parameters_of
-from otpy.behaviours._read_only import is_of_program
-from otpy.distribution.codec import PLAIN
-from otpy.distribution.codec._copying import copied_template
+from otpy._behaviours._bytecode import closure_of, parameters_of
+from otpy._behaviours._read_only import is_of_program
+from otpy._distribution.codec import PLAIN
+from otpy._distribution.codec._copying import copied_template
 from otpy.gen_server import GenServer
 from otpy.horde._key.code_facts import function_of
 from otpy.horde._key.contents import (

@@ -23,12 +23,21 @@ from typing import Any, NoReturn, TypeVar, final
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._callback_module import CallbackModule
-from otpy.behaviours._loop import OwnItem, callback_for
-from otpy.behaviours._methods import MethodCall, call_method, cast_method
-from otpy.behaviours._ticker import Ticker
-from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
-from otpy.distribution.codec import PLAIN, decode_exact
+from otpy._behaviours._callback_module import CallbackModule
+from otpy._behaviours._loop import OwnItem, callback_for
+from otpy._behaviours._methods import MethodCall, call_method, cast_method
+from otpy._behaviours._ticker import Ticker
+from otpy._behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._distribution.codec import PLAIN, decode_exact
+from otpy._inspection.answers import Subjects
+from otpy._runtime._current import current, running_task
+from otpy._runtime.delivery import answer_later
+from otpy._runtime.mailbox import put_back, queued, unread
+from otpy._runtime.marks import handles_message
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import Call, Cast, From, Process, System, is_task
+from otpy._runtime.reports import reason_of
+from otpy._runtime.scheduler import TimedOut
 from otpy.horde._children.local_child import callback
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
 from otpy.horde._key.constants import ClassConstants
@@ -73,15 +82,6 @@ from otpy.horde._storage.table import is_outage
 from otpy.horde._storage.table_store import TableStore
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks.ids import DerivedIds
-from otpy.inspection.answers import Subjects
-from otpy.runtime._current import current, running_task
-from otpy.runtime.delivery import answer_later
-from otpy.runtime.mailbox import put_back, queued, unread
-from otpy.runtime.marks import handles_message
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import Call, Cast, From, Process, System, is_task
-from otpy.runtime.reports import reason_of
-from otpy.runtime.scheduler import TimedOut
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import ONE_CLUSTER, CallExit, StoreError, StoreRefused
 from otpy.terms.messages import Exit

@@ -18,14 +18,14 @@ from collections.abc import Container, Iterator
 from types import FunctionType, ModuleType
 from typing import Any
 
-from otpy.behaviours.results import UNSET, Ok
-from otpy.distribution.codec import PLAIN
-from otpy.distribution.codec._copying import copied_template
+from otpy._behaviours.results import UNSET, Ok
+from otpy._distribution.codec import PLAIN
+from otpy._distribution.codec._copying import copied_template
+from otpy._runtime._current import running_task
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
 from otpy.horde._key.constants import Constants
 from otpy.horde._key.contents import attributes_of
-from otpy.runtime._current import running_task
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
 from otpy.terms.plain import class_name
 from otpy.terms.values import is_hashable, type_of
 

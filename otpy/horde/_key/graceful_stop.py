@@ -4,7 +4,7 @@ A stop begins when the program's deadline is set, or when a supervisor above the
 stop. Other children may be stopped before the horde. Rules:
 
 1. Running functions get the stop's time less what must follow them, so several hordes share one
-   wait. ``runtime/_ending/deadline.py`` has the numbers.
+   wait. ``_runtime/_ending/deadline.py`` has the numbers.
 2. No further function begins. The exception is a key that is still in use while other children
    stop, because one of them, such as a web server, may wait for the key's task. Such a function
    gets some time from its own beginning, as far as the remaining time allows.
@@ -17,12 +17,12 @@ stop. Other children may be stopped before the horde. Rules:
    work is over. It gains no time for the other functions.
 """
 
-from otpy.behaviours._internal_server import own_server
-from otpy.behaviours._singleton.holders import above
+from otpy._behaviours._internal_server import own_server
+from otpy._behaviours._singleton.holders import above
+from otpy._runtime._ending.deadline import TreeTime
+from otpy._runtime.node import Node
 from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import KeyLoop
-from otpy.runtime._ending.deadline import TreeTime
-from otpy.runtime.node import Node
 
 
 def graceful_stop(horde: LocalHorde) -> TreeTime | None:

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from copy import deepcopy
 from typing import Any
 
-from otpy.distribution.codec import encode
-from otpy.runtime.delivery import answer_later
-from otpy.runtime.mailbox import queued
-from otpy.runtime.process_state import Call, From, Process
+from otpy._distribution.codec import encode
+from otpy._runtime.delivery import answer_later
+from otpy._runtime.mailbox import queued
+from otpy._runtime.process_state import Call, From, Process
 from otpy.terms.errors import NotSendable
 from otpy.terms.values import is_hashable, type_of
 

@@ -5,8 +5,10 @@ from dataclasses import dataclass, field
 from math import inf
 from weakref import WeakValueDictionary
 
+from otpy._crdt._machines.replicated_map import Key
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
 from otpy._system.thread_locks import RLock
-from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children.member import Member, Name, Options
 from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._key.local_key import LocalKey
@@ -16,8 +18,6 @@ from otpy.horde._routing.key_values import is_identity
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.table import Table
 from otpy.horde._tasks.runner import TaskRunner
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
 from otpy.terms.errors import NotRegistered
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid

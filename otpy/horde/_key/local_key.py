@@ -3,12 +3,12 @@
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy._runtime._current import current
 from otpy.horde._children.local_child import AfterFailure, LocalChild
 from otpy.horde._key._machines.failed_starts import FailedStarts
 from otpy.horde._key._machines.life import Life, Reason
 from otpy.horde._key.saving import LOG, Saving
 from otpy.horde._routing.key_values import LOAD_FAILED, UNREADABLE, KeyedChild, described
-from otpy.runtime._current import current
 from otpy.terms.pid import Pid
 from otpy.terms.plain import reason_text
 from otpy.terms.reasons import is_word

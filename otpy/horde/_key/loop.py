@@ -22,13 +22,20 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._callback_module import CallbackModule
-from otpy.behaviours._methods import MethodCall, call_method
-from otpy.behaviours._server_loop import Loop
-from otpy.behaviours._ticker import Ticker
-from otpy.behaviours.results import UNSET, Ignore, Ok, Reply, Stop
-from otpy.distribution.codec import PLAIN, DecodeError, decode, decode_exact, encode_stored
-from otpy.distribution.codec._copying import needs_no_copy
+from otpy._behaviours._callback_module import CallbackModule
+from otpy._behaviours._methods import MethodCall, call_method
+from otpy._behaviours._server_loop import Loop
+from otpy._behaviours._ticker import Ticker
+from otpy._behaviours.results import UNSET, Ignore, Ok, Reply, Stop
+from otpy._distribution.codec import PLAIN, DecodeError, decode, decode_exact, encode_stored
+from otpy._distribution.codec._copying import needs_no_copy
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.delivery import answer_later
+from otpy._runtime.mailbox import hold, queued, unread
+from otpy._runtime.marks import handles_message
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Call, Cast, From
 from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key._machines.life import Ending, Life
@@ -48,13 +55,6 @@ from otpy.horde._routing.key_values import (
     key_text,
 )
 from otpy.horde._rows.row import ClassRows, check_rows_of
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.delivery import answer_later
-from otpy.runtime.mailbox import hold, queued, unread
-from otpy.runtime.marks import handles_message
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Call, Cast, From
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Exit, Notice
@@ -87,7 +87,7 @@ def waits(method: Callable[..., None]) -> Callable[..., Any]:
     def enter(loop: Loop, *arguments: Any) -> Any:
         if not loop.is_async:
             return method(loop, *arguments)
-        from otpy.runtime.tasks import run_sync
+        from otpy._runtime.tasks import run_sync
 
         return run_sync(method, loop, *arguments)
 
@@ -599,7 +599,7 @@ class KeyLoop(ChildLoop):
         blocking call in a plain callback would succeed instead of raising ``WouldBlockLoop``.
         """
         if self.is_async:
-            from otpy.runtime.tasks import step_in_task
+            from otpy._runtime.tasks import step_in_task
 
             step_in_task(method, *arguments)
         else:

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy.distribution.codec import encode_stored
+from otpy._distribution.codec import encode_stored
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey

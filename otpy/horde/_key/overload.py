@@ -6,10 +6,10 @@ the older half of the rest. Declined calls are sent again by their callers, and 
 answered in time.
 """
 
-from otpy.behaviours._singleton.handover import decline
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.mailbox import queue_length, unread
-from otpy.runtime.process_state import Call, Process
+from otpy._behaviours._singleton.handover import decline
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.mailbox import queue_length, unread
+from otpy._runtime.process_state import Call, Process
 from otpy.terms.pid import Ref
 from otpy.terms.plain import class_name
 

@@ -16,9 +16,11 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from otpy.behaviours._methods import MethodCall
-from otpy.behaviours._singleton.handover import decline
-from otpy.distribution.codec import DecodeError, decode
+from otpy._behaviours._methods import MethodCall
+from otpy._behaviours._singleton.handover import decline
+from otpy._distribution.codec import DecodeError, decode
+from otpy._runtime.mailbox import queued, unread
+from otpy._runtime.process_state import Call, From
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS
 from otpy.horde._key.held_reply import HeldFailure, HeldReply
 from otpy.horde._routing.repeats import (
@@ -34,8 +36,6 @@ from otpy.horde._storage._machines.books import Receipt
 from otpy.horde._storage.archive import RETENTION
 from otpy.horde._storage.store import Refused
 from otpy.horde._tasks.attempts import error_text, stored_or_empty
-from otpy.runtime.mailbox import queued, unread
-from otpy.runtime.process_state import Call, From
 from otpy.terms.errors import StoreError, TaskFailed
 from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.values import type_of

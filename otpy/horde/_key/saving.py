@@ -7,7 +7,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from otpy.distribution.codec import decode, encode_stored
+from otpy._distribution.codec import decode, encode_stored
+from otpy._runtime._current import current
+from otpy._runtime.delivery import answer_later
+from otpy._runtime.logger import logger
 from otpy.horde._key._machines.life import SavedLife
 from otpy.horde._key.held_reply import HeldReply, has_waiting_caller
 from otpy.horde._routing.key_values import HAND_OFF, KeyedChild, described
@@ -16,9 +19,6 @@ from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.store import Maybe, Refused, Rejected, Store, Superseded, digest_of
 from otpy.horde._storage.table_store import TableStore
-from otpy.runtime._current import current
-from otpy.runtime.delivery import answer_later
-from otpy.runtime.logger import logger
 from otpy.terms.errors import OtpyError, StoreError, StoreRefused
 
 LOG = logger("otpy.horde")

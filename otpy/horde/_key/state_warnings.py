@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from otpy.behaviours._read_only import ReadOnlyCheck
-from otpy.distribution.codec import encode_stored
+from otpy._behaviours._read_only import ReadOnlyCheck
+from otpy._distribution.codec import encode_stored
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.node import Node
 from otpy.horde._key.horde import LocalHorde
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.node import Node
 from otpy.terms.errors import NotSendable
 from otpy.terms.plain import class_name
 

@@ -13,16 +13,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours._loop import OwnItem
+from otpy._behaviours._loop import OwnItem
+from otpy._runtime._current import THREAD
+from otpy._runtime.limits import bypasses, limit_of
+from otpy._runtime.mailbox import queued
+from otpy._runtime.offload import wait_until
+from otpy._runtime.process_state import Call, Process
 from otpy.horde._children.local_child import callback
 from otpy.horde._key.held_reply import HeldReply
 from otpy.horde._key.loop import Step
 from otpy.horde._routing.targets import Place, Targets
-from otpy.runtime._current import THREAD
-from otpy.runtime.limits import bypasses, limit_of
-from otpy.runtime.mailbox import queued
-from otpy.runtime.offload import wait_until
-from otpy.runtime.process_state import Call, Process
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import ReplySignal

@@ -5,8 +5,10 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution.codec import DecodeError, decode_exact
-from otpy.distribution.codec._copying import copied
+from otpy._distribution.codec import DecodeError, decode_exact
+from otpy._distribution.codec._copying import copied
+from otpy._runtime.process_state import Cast
+from otpy._runtime.traces import Trace, handled
 from otpy.horde._key.graceful_stop import may_begin_function
 from otpy.horde._key.loop import Step
 from otpy.horde._key.saving import LOG
@@ -20,8 +22,6 @@ from otpy.horde._tasks.methods import request_with
 from otpy.horde._tasks.room import Room, need_of
 from otpy.horde._tasks.runner import Run
 from otpy.horde._tasks.traces import is_link, saved_trace, span_of
-from otpy.runtime.process_state import Cast
-from otpy.runtime.traces import Trace, handled
 from otpy.terms.errors import TaskFailed
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import type_of

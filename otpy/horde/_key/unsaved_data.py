@@ -17,9 +17,11 @@ from enum import Enum
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from otpy._behaviours._read_only import DATA_CLASS_MARKS, is_of_program
+from otpy._distribution.codec import PLAIN
+from otpy._runtime.node import Node
+from otpy._runtime.signatures import annotations
 from otpy._system.thread_locks import RLock
-from otpy.behaviours._read_only import DATA_CLASS_MARKS, is_of_program
-from otpy.distribution.codec import PLAIN
 from otpy.horde._key.code_facts import names_in
 from otpy.horde._key.constants import own_classes, program_variables
 from otpy.horde._key.contents import (
@@ -33,8 +35,6 @@ from otpy.horde._key.contents import (
 from otpy.horde._key.picture import Difference, Picture
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.writes import only_reads
-from otpy.runtime.node import Node
-from otpy.runtime.signatures import annotations
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 

@@ -9,17 +9,17 @@ from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours._methods import MethodCall, call_method
-from otpy.behaviours._singleton.handover import decline
-from otpy.behaviours.results import NoReply, Reply
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy._behaviours._methods import MethodCall, call_method
+from otpy._behaviours._singleton.handover import decline
+from otpy._behaviours.results import NoReply, Reply
+from otpy._distribution.codec import DecodeError, decode, encode
+from otpy._runtime.delivery import answer_later
+from otpy._runtime.process_state import Call, Cast, From
 from otpy.horde._key.held_reply import HeldReply
 from otpy.horde._key.loop import Step
 from otpy.horde._key.tasks import TaskStep
 from otpy.horde._routing.watch_calls import Seen
 from otpy.horde._storage.store import digest_of
-from otpy.runtime.delivery import answer_later
-from otpy.runtime.process_state import Call, Cast, From
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import BadArgument, KeyDeleted, MaybeHandled, NotSendable
 from otpy.terms.handover import Failure, Unhandled

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from types import CodeType, FunctionType
 
-from otpy.behaviours._bytecode import (
+from otpy._behaviours._bytecode import (
     CALLS,
     IS_KNOWN_PYTHON,
     Called,

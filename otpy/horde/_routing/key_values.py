@@ -8,9 +8,9 @@ from contextlib import suppress
 from typing import Any, TypeGuard
 from uuid import UUID
 
-from otpy.behaviours._server_loop import Loop
-from otpy.distribution.codec import DecodeError, encode_key
-from otpy.distribution.codec.naming import former_names, loaded
+from otpy._behaviours._server_loop import Loop
+from otpy._distribution.codec import DecodeError, encode_key
+from otpy._distribution.codec.naming import former_names, loaded
 from otpy.gen_server import GenServer
 from otpy.terms._nesting import check_depth
 from otpy.terms.data_class import DataClass

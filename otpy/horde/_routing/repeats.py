@@ -7,8 +7,8 @@ horde's table therefore refuses it with ``NotHandled``.
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from otpy.behaviours._methods import MethodCall
-from otpy.runtime._current import current
+from otpy._behaviours._methods import MethodCall
+from otpy._runtime._current import current
 from otpy.terms.errors import CallTimeout, ChildError, MaybeHandled, NotHandled, StartError
 from otpy.terms.reasons import is_shutdown, is_word
 from otpy.terms.values import is_tuple, same

@@ -8,15 +8,15 @@ from contextlib import suppress
 from typing import Any
 
 from otpy import gen_server
-from otpy.behaviours._singleton.handover import call_waiting
-from otpy.behaviours._supervision.children import start_error
+from otpy._behaviours._singleton.handover import call_waiting
+from otpy._behaviours._supervision.children import start_error
+from otpy._runtime._watch.debugger import seconds_left
+from otpy._runtime.node import Node
 from otpy.horde._routing._machines.routes import Key, Target
 from otpy.horde._routing._machines.search import ABSENT, CRASHED, NO_ANSWER, STARTING, Search, Start
 from otpy.horde._routing.key_values import DELETED, KeyedChild, described
 from otpy.horde._routing.router import cause, router
 from otpy.horde._routing.targets import Targets
-from otpy.runtime._watch.debugger import seconds_left
-from otpy.runtime.node import Node
 from otpy.terms.errors import (
     AlreadyStarted,
     CallExit,

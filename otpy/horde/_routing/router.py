@@ -10,9 +10,15 @@ from functools import partial
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours._internal_server import InternalServer, as_request
-from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.crdt.replica import yield_between_steps
+from otpy._behaviours._internal_server import InternalServer, as_request
+from otpy._behaviours.results import NoReply, Ok, Reply
+from otpy._crdt.replica import yield_between_steps
+from otpy._runtime._current import current
+from otpy._runtime.limits import REPORT_INTERVAL
+from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.problems import Problem
+from otpy._runtime.process_state import From
 from otpy.horde._children.outage_log import OutageLogs
 from otpy.horde._routing._machines.routes import (
     NO_LIMIT,
@@ -34,12 +40,6 @@ from otpy.horde._routing._machines.search import STARTING, tick_interval
 from otpy.horde._routing.addresses import GATEWAY, ROUTER, start_on_demand
 from otpy.horde._routing.key_values import TAKEN, Posted, described, has_callbacks
 from otpy.horde._routing.targets import CASTS, Targets, limit_of_class
-from otpy.runtime._current import current
-from otpy.runtime.limits import REPORT_INTERVAL
-from otpy.runtime.logger import logger
-from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import From
 from otpy.terms.errors import CallExit
 from otpy.terms.messages import Down, Response
 from otpy.terms.names import At

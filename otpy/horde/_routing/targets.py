@@ -10,15 +10,15 @@ from collections.abc import Callable, Container
 from typing import Any, NamedTuple, Protocol
 from weakref import WeakValueDictionary
 
+from otpy._runtime.limits import check_can_wait, must_wait
+from otpy._runtime.node import Node
+from otpy._runtime.offload import wait_until
+from otpy._runtime.process_state import Process
 from otpy._system.thread_locks import RLock
 from otpy.horde._routing._machines.directory import owners_among, shard_of
 from otpy.horde._routing._machines.routes import NO_LIMIT, Key, QueueLimit, Route
 from otpy.horde._routing.addresses import ROUTER, possible_hosts
 from otpy.horde._routing.key_values import KeyedChild, described
-from otpy.runtime.limits import check_can_wait, must_wait
-from otpy.runtime.node import Node
-from otpy.runtime.offload import wait_until
-from otpy.runtime.process_state import Process
 from otpy.terms._overflow import admission
 from otpy.terms.pid import Pid
 

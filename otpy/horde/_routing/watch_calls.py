@@ -7,7 +7,7 @@ is not saved in the horde's table therefore refuses the call.
 
 from typing import NamedTuple
 
-from otpy.behaviours._methods import MethodCall
+from otpy._behaviours._methods import MethodCall
 from otpy.horde._routing.repeats import OWNER
 from otpy.terms.pid import Pid
 

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from otpy._runtime.offload import blocking
 from otpy._system.dates import datetime
-from otpy.runtime.offload import blocking
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
 from otpy.terms.values import type_of

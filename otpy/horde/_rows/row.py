@@ -4,10 +4,10 @@ from collections import ChainMap
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from otpy._runtime.signatures import signature
 from otpy.horde._routing.key_values import has_callbacks
 from otpy.horde._rows.models import model_of
 from otpy.horde._rows.returns import check_returns
-from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.plain import class_name

@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
-from otpy.behaviours._outcomes import is_of_otpy
-from otpy.distribution.codec import decode, encode_key, function_text
+from otpy._behaviours._outcomes import is_of_otpy
+from otpy._distribution.codec import decode, encode_key, function_text
 from otpy.gen_server import GenServer
 from otpy.horde._routing.key_values import MAX_TEXT, KeyedChild
 from otpy.horde._storage import browsing, class_notes

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from msgspec import Raw, msgpack
 
-from otpy.distribution.codec import encode_key
-from otpy.distribution.codec.format import NAMED, write
+from otpy._distribution.codec import encode_key
+from otpy._distribution.codec.format import NAMED, write
 from otpy.horde._storage.proof_rows import is_proof
 from otpy.horde._storage.row_body import BEGINNING
 from otpy.horde._storage.row_names import RowNames, is_of_script, name_in

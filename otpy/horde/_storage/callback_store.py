@@ -11,7 +11,7 @@ from math import inf
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.distribution.codec import decode, encode_stored
+from otpy._distribution.codec import decode, encode_stored
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._storage._machines.gate import NO_ALARM, Snapshot

@@ -4,11 +4,11 @@ from collections import deque
 from math import inf
 from typing import NamedTuple
 
+from otpy._runtime._test_program import is_test_program
+from otpy._runtime.logger import logger
 from otpy._system import clocks
 from otpy._system.frozen_time import frozen_now
 from otpy._system.thread_locks import RLock
-from otpy.runtime._test_program import is_test_program
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.horde")
 TOLERANCE = 5.0  # seconds by which the clocks may differ

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
-from otpy.runtime._current import current
-from otpy.runtime.offload import wait_until
+from otpy._runtime._current import current
+from otpy._runtime.offload import wait_until
 from otpy.terms.errors import StoreError
 
 Wake = Callable[[], None]

@@ -4,7 +4,7 @@ One node writes such a *proof*, and the other looks for it. A proof's identity h
 of a class, so proofs never appear in the listing of a class.
 """
 
-from otpy.distribution.codec import decode, encode_key, encode_stored
+from otpy._distribution.codec import decode, encode_key, encode_stored
 from otpy.gen_server import GenServer
 from otpy.horde._storage.table import PARTS, StateRow, Table, Write
 

@@ -15,15 +15,15 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, TypeVar
 
+from otpy._runtime._current import current
+from otpy._runtime.process_state import Process
+from otpy._runtime.threads import ThreadProcess
 from otpy._stores.api_roles import ExposedTable
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.lanes import BATCHES, Kind, Lane
 from otpy.horde._storage.sql import TIMEOUT
 from otpy.horde._storage.table import Table
 from otpy.horde._storage.workers import WorkersByDatabase
-from otpy.runtime._current import current
-from otpy.runtime.process_state import Process
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import StoreError
 
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from otpy.distribution.codec import DecodeError
-from otpy.distribution.codec.format import NAMED, TUPLE, array_head, write
+from otpy._distribution.codec import DecodeError
+from otpy._distribution.codec.format import NAMED, TUPLE, array_head, write
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Receipt, Task
 
 BEGINNING = array_head(3) + write(TUPLE) + write((NAMED, "otpy.horde:saved tasks 1, of otpy 0_5"))

@@ -9,12 +9,12 @@ import logging
 from collections.abc import Callable, Iterable
 from math import inf
 
+from otpy._runtime._role import Role
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
 from otpy._system.thread_locks import RLock
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.queue import TableQueue
-from otpy.runtime._role import Role
-from otpy.runtime.logger import logger
-from otpy.runtime.problems import Problem
 from otpy.terms.errors import ONE_CLUSTER, StoreError
 from otpy.terms.pid import Pid
 

@@ -14,10 +14,11 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from otpy.distribution.codec import DecodeError, decode, decoding, function_text
-from otpy.distribution.codec._renaming import with_modules
-from otpy.distribution.codec.format import NAMED, read, write
-from otpy.distribution.codec.naming import former_modules, former_names, loaded, module_name
+from otpy._distribution.codec import DecodeError, decode, decoding, function_text
+from otpy._distribution.codec._renaming import with_modules
+from otpy._distribution.codec.format import NAMED, read, write
+from otpy._distribution.codec.naming import former_modules, former_names, loaded, module_name
+from otpy._runtime._mistakes import warning_named
 from otpy.horde._children.reports import LOG
 from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._storage.row_body import Body, converted, unpacked
@@ -30,7 +31,6 @@ from otpy.horde._storage.scripts import (
     writer_marks,
 )
 from otpy.horde._storage.table import PARTS, Due, StateRow, Table
-from otpy.runtime._mistakes import warning_named
 from otpy.terms.errors import NotSendable, StoreError
 from otpy.terms.plain import class_name
 

@@ -2,6 +2,8 @@
 
 from math import inf
 
+from otpy._inspection.answers import Subjects
+from otpy._runtime.process_state import Process
 from otpy.horde._children.outage_log import OutageLogs
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._routing.key_values import KeyedChild, has_callbacks
@@ -14,8 +16,6 @@ from otpy.horde._storage.store import Store
 from otpy.horde._storage.table import Table
 from otpy.horde._storage.table_store import TableStore
 from otpy.horde._storage.turns import Turns
-from otpy.inspection.answers import Subjects
-from otpy.runtime.process_state import Process
 from otpy.terms.errors import StoreRefused
 
 

@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from otpy._distribution.codec import DecodeError, decode, decode_exact
 from otpy._system.dates import datetime, utc_time
-from otpy.distribution.codec import DecodeError, decode, decode_exact
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.row_body import Body, unpacked

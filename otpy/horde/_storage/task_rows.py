@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from otpy.distribution.codec import DecodeError, decode
+from otpy._distribution.codec import DecodeError, decode
 from otpy.horde._rows.row import row_of
 from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Task

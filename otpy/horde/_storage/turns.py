@@ -15,10 +15,10 @@ from functools import partial
 from math import ceil, inf
 from typing import NamedTuple, TypeVar
 
+from otpy._runtime._current import current
+from otpy._runtime._watch.stalls import untimed
 from otpy._system.thread_locks import RLock
 from otpy.horde._storage.job import Job
-from otpy.runtime._current import current
-from otpy.runtime._watch.stalls import untimed
 
 T = TypeVar("T")
 PLANNED_SHARE = 0.75  # the share of a stop's remaining time in which the saves should be done

@@ -12,15 +12,15 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from otpy import process
+from otpy._runtime._ending.deadline import RECORDING
+from otpy._runtime.node import Node
+from otpy._runtime.threads import ThreadProcess
 from otpy._system.thread_locks import RLock
 from otpy.horde._children.outage_log import OutageLog
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.lane_order import MAX_CONNECTIONS, SLOW_TIME, LaneOrder
 from otpy.horde._storage.lanes import Client, Lane
 from otpy.horde._storage.table import Table
-from otpy.runtime._ending.deadline import RECORDING
-from otpy.runtime.node import Node
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import NodeStopped, StoreError, StoreRefused
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL

@@ -8,18 +8,18 @@ from types import AsyncGeneratorType, FunctionType, GeneratorType
 from typing import Any
 
 from otpy import process
-from otpy.distribution.codec import DecodeError, decode_exact, encode_whole
+from otpy._distribution.codec import DecodeError, decode_exact, encode_whole
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.reports import cause_of
+from otpy._runtime.signatures import signature
+from otpy._runtime.threads import ThreadProcess
 from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks._machines.schedule import HAS_RETURNED, Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
 from otpy.horde._tasks.secrets import secrets_in
 from otpy.horde._tasks.traces import note_error
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
-from otpy.runtime.reports import cause_of
-from otpy.runtime.signatures import signature
-from otpy.runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
 from otpy.terms.messages import Down, Exit

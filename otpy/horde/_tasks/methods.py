@@ -9,8 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otpy.behaviours._methods import MethodCall, RequestMethod
-from otpy.distribution.codec import DecodeError, decode_exact, encode_whole
+from otpy._behaviours._methods import MethodCall, RequestMethod
+from otpy._distribution.codec import DecodeError, decode_exact, encode_whole
 from otpy.gen_server import GenServer
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown

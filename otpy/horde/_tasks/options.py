@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from otpy import process
+from otpy._runtime._current import current
 from otpy.horde._storage._machines.books import Task
-from otpy.runtime._current import current
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import BadArgument

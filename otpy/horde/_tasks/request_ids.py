@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any
 from uuid import UUID
 
-from otpy.behaviours._methods import MethodCall
-from otpy.distribution.codec import common_fingerprint, encode
+from otpy._behaviours._methods import MethodCall
+from otpy._distribution.codec import common_fingerprint, encode
 from otpy.horde._routing.repeats import ID_REUSED, Once, is_refused_kind, repeating
 from otpy.horde._storage.store import digest_of
 from otpy.terms.errors import (

@@ -7,13 +7,13 @@ from math import inf
 
 import msgspec
 
+from otpy._distribution.codec import DecodeError, decode_exact
+from otpy._distribution.codec.format import TUPLE, array_head, write
+from otpy._runtime.node import Node
 from otpy._system.thread_locks import RLock
-from otpy.distribution.codec import DecodeError, decode_exact
-from otpy.distribution.codec.format import TUPLE, array_head, write
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks._machines.pool import Name, Need, Pool, Wait, WaitingKey
 from otpy.horde._tasks.options import options_of
-from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 

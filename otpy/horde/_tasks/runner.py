@@ -10,6 +10,9 @@ from math import inf
 from typing import Protocol
 
 from otpy import process
+from otpy._inspection.answers import Subjects, TaskLoad
+from otpy._runtime.node import Node
+from otpy._runtime.problems import duration_text
 from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Sender, Task
 from otpy.horde._tasks._machines.pool import Name, Need
@@ -18,9 +21,6 @@ from otpy.horde._tasks.attempts import attempt, error_text
 from otpy.horde._tasks.room import Room
 from otpy.horde._tasks.telling import tell
 from otpy.horde._tasks.traces import is_link, saved_trace, span_of
-from otpy.inspection.answers import Subjects, TaskLoad
-from otpy.runtime.node import Node
-from otpy.runtime.problems import duration_text
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Any
 
-from otpy.runtime.signatures import signature
+from otpy._runtime.signatures import signature
 from otpy.terms.secrets import SHORTEST_PIECE, is_secret_name
 
 

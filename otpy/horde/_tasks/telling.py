@@ -10,10 +10,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from otpy import gen_server
-from otpy.behaviours._methods import MethodCall, request_name
-from otpy.behaviours._requests import RequestId
-from otpy.behaviours._singleton.handover import call_waiting, is_connected
-from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
+from otpy._behaviours._methods import MethodCall, request_name
+from otpy._behaviours._requests import RequestId
+from otpy._behaviours._singleton.handover import call_waiting, is_connected
+from otpy._distribution.codec import DecodeError, decode_exact, encode_stored
+from otpy._runtime._current import current
 from otpy.horde._routing.key_values import KeyedChild, identity
 from otpy.horde._routing.repeats import (
     DELETING,
@@ -39,7 +40,6 @@ from otpy.horde._tasks._machines.schedule import (
 from otpy.horde._tasks.attempts import MAX_ERROR, error_text, stored_or_empty
 from otpy.horde._tasks.options import options_of
 from otpy.horde._tasks.traces import span_of
-from otpy.runtime._current import current
 from otpy.terms.errors import (
     CallExit,
     CallTimeout,

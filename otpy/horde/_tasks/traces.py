@@ -5,7 +5,7 @@ A delayed task may run days later. So it begins a trace of its own, with a link 
 
 from contextlib import AbstractContextManager, nullcontext
 
-from otpy.runtime.traces import TRACING
+from otpy._runtime.traces import TRACING
 
 # This prefix on a saved trace header makes the task begin a new trace, which links to the saved
 # trace instead of continuing it.

@@ -7,11 +7,11 @@ parameter. If the deployed code does not reveal that name, the argument is hidde
 from collections.abc import Iterable
 from typing import Any
 
-from otpy.behaviours._methods import MethodCall
-from otpy.distribution.codec import DecodeError, decode, decoding
-from otpy.distribution.codec.format import read
-from otpy.distribution.codec.salvaging import salvaged
-from otpy.distribution.codec.unpacking import missing_in
+from otpy._behaviours._methods import MethodCall
+from otpy._distribution.codec import DecodeError, decode, decoding
+from otpy._distribution.codec.format import read
+from otpy._distribution.codec.salvaging import salvaged
+from otpy._distribution.codec.unpacking import missing_in
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks.secrets import named_arguments
 from otpy.horde._tools.views import formats_status

@@ -13,9 +13,10 @@ from datetime import timedelta
 from enum import Enum
 from typing import Any
 
+from otpy._distribution.codec.layouts import EXTRA, PRIVATE, ConvertedLayout, Layout, layout_of
+from otpy._distribution.codec.text_values import TEXTS
+from otpy._inspection._key_labels import label_of
 from otpy._system.dates import utc_time
-from otpy.distribution.codec.layouts import EXTRA, PRIVATE, ConvertedLayout, Layout, layout_of
-from otpy.distribution.codec.text_values import TEXTS
 from otpy.gen_server import GenServer
 from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
 from otpy.horde._storage.row_body import unpacked
@@ -23,7 +24,6 @@ from otpy.horde._storage.row_names import RowNames, is_of_script
 from otpy.horde._storage.sql import RowRefused
 from otpy.horde._storage.stored_key import StoredTask, body_in, class_in, key_in, stored_key
 from otpy.horde._tasks.room import need_of
-from otpy.inspection._key_labels import label_of
 from otpy.terms.plain import class_name, error_name, plain, sendable
 from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, redacted
 from otpy.terms.texts import shown

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from otpy._runtime.ports import SystemClock
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Acquired, Holder, Lost, Store, StoreElection, Taken
-from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError
 
 now = SystemClock.boottime

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from otpy import cron, process
+from otpy._runtime.node import Node
 from otpy._system.dates import datetime
 from otpy.cron import Cron, Slot, SlotLost, SlotRow
 from otpy.cron._machines.slots import Room, Terms
@@ -18,7 +19,6 @@ from otpy.cron._survey import PAGE
 from otpy.cron.database import Database, instant, micros
 from otpy.cron.ledger import Claim, Due, End, EntryRow, Ledger, State
 from otpy.cron.urls import open_database
-from otpy.runtime.node import Node
 from otpy.terms.errors import StoreRefused
 from otpy.testing.assertions import assert_receive, eventually
 

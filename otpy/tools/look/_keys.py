@@ -23,7 +23,7 @@ from otpy.tools.look.output import BOLD, RED, Output, complain
 from otpy.tools.look.text import clean, count, joined, plural, table
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 Item = dict[str, Any]
 ROW = "{:<23}  {:<23}  {:>8}  {}"  # fixed widths, because rows are printed as they arrive

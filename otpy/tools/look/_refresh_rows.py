@@ -13,7 +13,7 @@ from otpy.tools.look.output import RED, Output, complain
 from otpy.tools.look.text import clean, joined, plural
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 Item = dict[str, Any]
 # The maximum number of failed keys, or of rows without a key, to print. JSON output has no limit.

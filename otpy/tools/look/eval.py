@@ -12,7 +12,7 @@ from otpy.tools.look.output import Output
 from otpy.tools.look.text import clean
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 LAYOUT = "\n\t"  # characters that a value or traceback of several lines may have
 

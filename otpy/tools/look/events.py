@@ -15,7 +15,7 @@ from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, columns, pad
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 EVENT_WAIT = 2.0  # seconds for which a node waits for its next event
 RETRY_PAUSE = 1.0  # seconds until a node that does not answer is asked again

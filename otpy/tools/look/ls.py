@@ -3,14 +3,14 @@
 import argparse
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection.merging import held_twice, lost, unconnected_pairs, unled
+from otpy._inspection.merging import held_twice, lost, unconnected_pairs, unled
 from otpy.tools.look.errors import PROBLEM, SUCCESS, unanswered
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
 from otpy.tools.look.text import UNKNOWN, ago, clean, columns, count, share, size, table, uptime
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 HEAD = ("NODE", "STATE", "UP", "PROCS", "QUEUED", "BUSY", "MEMORY", "CRASHES/H", "LEADS")
 # The fields that a row omits in JSON, where the warnings are listed separately.

@@ -3,15 +3,15 @@
 import argparse
 from typing import TYPE_CHECKING, Any
 
+from otpy._inspection.merging import disputed, has_problem, is_led, merged_names, unconnected_pairs
 from otpy._system.dates import datetime
-from otpy.inspection.merging import disputed, has_problem, is_led, merged_names, unconnected_pairs
 from otpy.tools.look.errors import PROBLEM, SUCCESS
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
 from otpy.tools.look.text import UNKNOWN, clean, joined, period, table
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 HEAD = ("NAME", "KIND", "HOLDER", "SINCE", "TOKEN", "SEEN BY")
 MAX_NAMES = 1_000_000  # names that a node returns

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from otpy._inspection.merging import merged_processes
 from otpy._system import clocks
 from otpy._system.terminal import HAS_FULL_SCREEN
-from otpy.inspection.merging import merged_processes
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Found, Short, the_node
 from otpy.tools.look.inspect import LABEL_WIDTH, described_process, details
@@ -18,7 +18,7 @@ from otpy.tools.look.text import called, change, clean, count, pad, plural, rate
 from otpy.tools.look.tree import doing, os_process
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
     from otpy.tools.look.screen import Screen
 
 COLUMNS = {  # the heads, and by which column the nodes sort

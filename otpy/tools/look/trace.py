@@ -13,7 +13,7 @@ from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, duration, pad, plural
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 MAX_EVENTS = 100  # events
 MAX_EVENTS_PER_SECOND = 20  # events in a second

@@ -22,7 +22,7 @@ from otpy.tools.look.text import (
 )
 
 if TYPE_CHECKING:
-    from otpy.inspection.cluster import Cluster
+    from otpy._inspection.cluster import Cluster
 
 Leads = Mapping[str, list[str]]  # for the pid of a leader, what it leads
 

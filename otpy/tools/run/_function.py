@@ -8,8 +8,8 @@ import threading
 from pathlib import Path
 from typing import Any, NoReturn
 
+from otpy._runtime._current import running_loop
 from otpy.peer import _loading
-from otpy.runtime._current import running_loop
 from otpy.terms.names import module_of_program
 from otpy.tools.run._unguarded import Unguarded
 from otpy.tools.run.options import Parser, level_of, parse_keywords

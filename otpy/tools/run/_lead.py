@@ -7,20 +7,20 @@ from collections.abc import Mapping
 from typing import Any
 
 from otpy import election, supervisor
+from otpy._behaviours import isolation
+from otpy._behaviours._singleton.claims import Claims
+from otpy._behaviours.child_spec import ChildSpec
 from otpy._command import Command, Invocation, ending_text, line_of, words_of
+from otpy._distribution.directory import FOR_WEB_WORKERS
+from otpy._runtime._current import current
+from otpy._runtime._role import Role
+from otpy._runtime.node import Node
 from otpy._stores.address import shown_unknown, unquoted
 from otpy._stores.databases import database_at
 from otpy._stores.redis import is_redis_url
 from otpy._system.executables import why_not_executable
 from otpy._system.forks import require_fork
-from otpy.behaviours import isolation
-from otpy.behaviours._singleton.claims import Claims
-from otpy.behaviours.child_spec import ChildSpec
-from otpy.distribution.directory import FOR_WEB_WORKERS
 from otpy.election import StoreElection
-from otpy.runtime._current import current
-from otpy.runtime._role import Role
-from otpy.runtime.node import Node
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import BadArgument, NodeNameTaken, StartError
 from otpy.terms.texts import text_of

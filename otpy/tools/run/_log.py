@@ -11,8 +11,8 @@ disables otpy's loggers was not written for them. So they keep their level, and 
 import logging
 from typing import Any
 
+from otpy._runtime.logger import HOOKS, IS_QUIET
 from otpy._system.journal import with_priority
-from otpy.runtime.logger import HOOKS, IS_QUIET
 from otpy.tools.run.log_formats import JsonFormatter, formatter_of
 
 OTPY = logging.getLogger("otpy")

@@ -3,13 +3,13 @@
 import os
 from collections.abc import Iterator
 
-from otpy.runtime._watch.frames import frames
-from otpy.runtime._watch.interrupt import shown_stack
-from otpy.runtime.mailbox import queue_length
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Process
-from otpy.runtime.reports import first_function
-from otpy.runtime.source_lines import OTPY
+from otpy._runtime._watch.frames import frames
+from otpy._runtime._watch.interrupt import shown_stack
+from otpy._runtime.mailbox import queue_length
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
+from otpy._runtime.reports import first_function
+from otpy._runtime.source_lines import OTPY
 from otpy.tools.run.log_formats import escaped
 
 STDERR = 2

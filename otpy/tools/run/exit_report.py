@@ -3,10 +3,10 @@
 import logging
 from typing import Any
 
-from otpy.behaviours._supervision.stop_limits import shown_child
-from otpy.runtime.mailbox import count_messages, dropped_text
-from otpy.runtime.node import Node
-from otpy.runtime.reports import first_function, name_of, originals_of, shown_process, shown_reason
+from otpy._behaviours._supervision.stop_limits import shown_child
+from otpy._runtime.mailbox import count_messages, dropped_text
+from otpy._runtime.node import Node
+from otpy._runtime.reports import first_function, name_of, originals_of, shown_process, shown_reason
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
 from otpy.terms.texts import room_for, shown, text_of, type_name

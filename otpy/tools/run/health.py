@@ -11,11 +11,11 @@ import threading
 import time
 from collections.abc import Callable
 
+from otpy._inspection.overview import leads
+from otpy._runtime._watch.interrupt import frames_of
+from otpy._runtime.node import Node
+from otpy._runtime.problems import duration_text
 from otpy._system import clocks
-from otpy.inspection.overview import leads
-from otpy.runtime._watch.interrupt import frames_of
-from otpy.runtime.node import Node
-from otpy.runtime.problems import duration_text
 from otpy.terms.secrets import redacted
 from otpy.tools.look.text import clean
 from otpy.tools.run.log_formats import escaped

@@ -27,16 +27,16 @@ from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 
 from msgspec.structs import fields, replace
 
+from otpy._cluster.options import NodeOptions
+from otpy._distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
+from otpy._distribution._machines.dialing import MAX_PORT
+from otpy._distribution.cookie import COOKIE_VARIABLES, GIVE_COOKIE, cookie_of, stored_cookie
+from otpy._distribution.directory import NoDirectory, user_directories
+from otpy._distribution.start import OtherNodes
+from otpy._runtime.arguments import typed_path
 from otpy._system.files import is_mounted_read_only
 from otpy._system.journal import print_to_stderr
-from otpy.cluster.options import NodeOptions
 from otpy.discovery import Dns, Gossip, LocalDirectory, Static
-from otpy.distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
-from otpy.distribution._machines.dialing import MAX_PORT
-from otpy.distribution.cookie import COOKIE_VARIABLES, GIVE_COOKIE, cookie_of, stored_cookie
-from otpy.distribution.directory import NoDirectory, user_directories
-from otpy.distribution.start import OtherNodes
-from otpy.runtime.arguments import typed_path
 from otpy.supervisor import STRATEGIES
 from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.errors import BadArgument, NodeError

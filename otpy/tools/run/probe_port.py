@@ -15,8 +15,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import TCPServer
 from typing import Any
 
+from otpy._runtime.logger import logger
 from otpy._system import clocks
-from otpy.runtime.logger import logger
 
 LOG = logger("otpy.run")
 CONNECTION_TIME = 5.0  # seconds for a client to send its request, and again to read the answer

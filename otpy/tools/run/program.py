@@ -17,27 +17,27 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy import application, process
+from otpy._behaviours._supervision.stop_limits import await_ends, awaited, is_killable
+from otpy._cluster.options import NodeOptions
+from otpy._cluster.ready import join_cluster
+from otpy._cluster.start import local_node, open_node
+from otpy._distribution._listing import NoDatabase
+from otpy._distribution._releases import IncompatibleNodeError
+from otpy._distribution.directory import NoDirectory
+from otpy._distribution.inbox import pause_full_collections
 from otpy._host import LEAST_STEP_TIME, Host, PendingStart
+from otpy._runtime._default import offer_default_node
+from otpy._runtime._ending.old_terms import ORPHAN_RUNNING
+from otpy._runtime._mistakes import has_process_report
+from otpy._runtime.logger import HOOKS, LOG_THREAD, logger
+from otpy._runtime.mailbox import count_messages, dropped_text
+from otpy._runtime.node import Node
+from otpy._runtime.reports import shown_process, shown_reason
 from otpy._system import clocks
 from otpy._system.forks import require_fork
 from otpy._system.journal import print_to_stderr
 from otpy._system.signals import QUIT, USER_1
 from otpy._system.terminal import stop_on_hangup
-from otpy.behaviours._supervision.stop_limits import await_ends, awaited, is_killable
-from otpy.cluster.options import NodeOptions
-from otpy.cluster.ready import join_cluster
-from otpy.cluster.start import local_node, open_node
-from otpy.distribution._listing import NoDatabase
-from otpy.distribution._releases import IncompatibleNodeError
-from otpy.distribution.directory import NoDirectory
-from otpy.distribution.inbox import pause_full_collections
-from otpy.runtime._default import offer_default_node
-from otpy.runtime._ending.old_terms import ORPHAN_RUNNING
-from otpy.runtime._mistakes import has_process_report
-from otpy.runtime.logger import HOOKS, LOG_THREAD, logger
-from otpy.runtime.mailbox import count_messages, dropped_text
-from otpy.runtime.node import Node
-from otpy.runtime.reports import shown_process, shown_reason
 from otpy.terms.errors import (
     BadArgument,
     NodeError,

@@ -9,17 +9,17 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from otpy import application, supervisor
+from otpy._runtime.signatures import signature
 from otpy.application import Application, ApplicationSpec
 from otpy.application._spec import find as find_application
 from otpy.application._spec import name_of_class
-from otpy.runtime.signatures import signature
 from otpy.supervisor import Supervisor
 from otpy.terms.errors import ApplicationError, OtpyError
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.distribution.start import OtherNodes
+    from otpy._distribution.start import OtherNodes
 
 EXPECTED = (
     "expected a list of children, a Supervisor or Application class, or a function without "
@@ -69,7 +69,7 @@ def _look_here() -> str:
 
 def find_beam(text: "str | OtherNodes") -> "OtherNodes":
     """Return the options for BEAM nodes, as ``find`` does a tree. Raises ``NoTarget``."""
-    from otpy.distribution.start import OtherNodes
+    from otpy._distribution.start import OtherNodes
 
     found: Any = _part(*_loaded(text)) if isinstance(text, str) else text
     if _is_maker(found):

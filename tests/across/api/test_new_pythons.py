@@ -48,8 +48,8 @@ def test_only_otpys_own_functions_are_given_to_inspect_signature():
         for file in home.rglob("*.py")
         if re.search(r"inspect\.signature\(|from inspect import .*signature", file.read_text())
     }
-    own = {"aio/_run.py", "inspection/answers.py", "runtime/arguments.py", "testing/cluster.py"}
-    assert users <= {*own, "runtime/signatures.py"}, "use otpy.runtime.signatures"
+    own = {"aio/_run.py", "_inspection/answers.py", "_runtime/arguments.py", "testing/cluster.py"}
+    assert users <= {*own, "_runtime/signatures.py"}, "use otpy._runtime.signatures"
 
 
 def test_a_timeout_names_the_types_of_a_union(node):

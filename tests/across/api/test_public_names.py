@@ -55,9 +55,9 @@ from otpy import (
     timer,
     tracing,
 )
-from otpy.distribution.codec import decode, encode
-from otpy.runtime import _current
-from otpy.simulation import faults
+from otpy._distribution.codec import decode, encode
+from otpy._runtime import _current
+from otpy._simulation import faults
 from otpy.testing import suites
 
 OTPY = """

@@ -20,9 +20,9 @@ import time
 from typing import Any
 
 from otpy import At, Node, NodeDown, NodeUp, ReceiveTimeout, process
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.routing import Routing
-from otpy.distribution.start import start_mesh
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.routing import Routing
+from otpy._distribution.start import start_mesh
 from tests.across.chaos.checker import AWARE, BLIND, Checker
 from tests.helpers.frames import unframe
 

@@ -43,7 +43,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import Cluster, assert_receive, eventually
 from tests.helpers import programs
 from tests.helpers.forking import NODE

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from otpy import ClusterReady, GenServer, Global, Ok, gen_server, process, supervisor
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import Cluster, eventually
 
 Make = Callable[..., Cluster]

@@ -10,8 +10,8 @@ import sys
 from typing import Any
 
 from otpy import self_pid
-from otpy.behaviours.results import Ok
-from otpy.runtime._current import current
+from otpy._behaviours.results import Ok
+from otpy._runtime._current import current
 from otpy.tools import demo_node
 from otpy.tools.leader_worker import LeaderWorker
 

@@ -9,10 +9,10 @@ import types
 import cloudpickle
 
 from otpy import erpc, node
-from otpy.distribution.codec import format as tags
-from otpy.distribution.codec import packing
-from otpy.distribution.codec.naming import names_of
-from otpy.distribution.codec.text_values import FROM_TEXT
+from otpy._distribution.codec import format as tags
+from otpy._distribution.codec import packing
+from otpy._distribution.codec.naming import names_of
+from otpy._distribution.codec.text_values import FROM_TEXT
 
 FROM_TEXT["closure"] = cloudpickle.loads
 

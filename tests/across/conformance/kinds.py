@@ -12,9 +12,9 @@ from typing import Any, cast
 import pytest
 
 from otpy import aio, process
-from otpy.runtime._current import THREAD
-from otpy.runtime.node import Node
-from otpy.simulation.scheduler import Simulation
+from otpy._runtime._current import THREAD
+from otpy._runtime.node import Node
+from otpy._simulation.scheduler import Simulation
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref

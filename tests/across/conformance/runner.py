@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from otpy import Node, process
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 
 Body = Callable[[], Any]
 

@@ -1,6 +1,6 @@
 """Two simulated nodes."""
 
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 
 A, B = "a@sim", "b@sim"
 

@@ -20,7 +20,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.applications import Bare, Calls, load, names, refused, refuses

@@ -24,8 +24,8 @@ from otpy import (
     self_pid,
     task,
 )
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.directory import Directory
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.directory import Directory
 from otpy.testing import eventually
 from tests.across.conformance.keepers import Keeper, keeper_on, kept
 from tests.helpers.nodes import Cluster, cluster

@@ -17,7 +17,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.testing import Cluster as Far
 from otpy.testing import eventually
 from tests.across.conformance.call_targets import (  # noqa: F401 - pytest finds them here

@@ -24,7 +24,7 @@ from otpy import (
     self_pid,
     sys,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Book, Server, async_server, cast, kind

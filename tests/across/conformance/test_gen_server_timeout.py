@@ -18,7 +18,7 @@ from otpy import (
     self_pid,
     sys,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import (
     Server,

@@ -17,9 +17,9 @@ from otpy import (
     process,
     self_pid,
 )
+from otpy._runtime.node import Node
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.global_._server import RESOLVER_DEADLINE
-from otpy.runtime.node import Node
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import CallTimeout
 from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global

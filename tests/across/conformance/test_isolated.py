@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from otpy import GenServer, Reply, gen_server
-from otpy.behaviours import _start
-from otpy.behaviours.isolation import Isolation
-from otpy.distribution.codec import packing
+from otpy._behaviours import _start
+from otpy._behaviours.isolation import Isolation
+from otpy._distribution.codec import packing
 from tests.across.conformance.children import Door
 from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Server, ask

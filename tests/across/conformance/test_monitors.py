@@ -13,7 +13,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.terms.signals import DemonitorSignal
 from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Server, kind

@@ -23,8 +23,8 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.directory import Directory
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.directory import Directory
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.across.conformance.keepers import keeper_on, kept

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, CallExit, Node, NodeDown, gen_server, node, process, start_node
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import start_mesh
+from otpy._distribution.transport import Timings
 from otpy.discovery import LocalDirectory
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
-from otpy.distribution.transport import Timings
 from otpy.terms.names import At
 from otpy.testing import eventually
 from tests.helpers.nodes import COOKIE

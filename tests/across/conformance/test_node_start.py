@@ -29,8 +29,8 @@ from otpy import (
     process,
     self_pid,
 )
+from otpy._distribution.mesh import Mesh
 from otpy.discovery import Gossip
-from otpy.distribution.mesh import Mesh
 from otpy.terms.names import At
 from otpy.terms.signals import Message
 from otpy.testing import eventually

@@ -28,9 +28,9 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.distribution.start import start_mesh
+from otpy._distribution.start import start_mesh
+from otpy._runtime.ports import SystemClock
 from otpy.global_._lease_candidates import SERVER
-from otpy.runtime.ports import SystemClock
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.renamed import A, B, Nodes, moment_passes, two_nodes

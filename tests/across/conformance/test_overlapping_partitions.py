@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, NodeDown, global_, node, process, start_node
-from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.faults import Crash, OneWay, Partition
+from otpy._simulation.cluster import ClusterSimulation
+from otpy._simulation.faults import Crash, OneWay, Partition
 from otpy.testing import eventually
 from tests.across.conformance.global_helpers import spawn
 from tests.helpers.nodes import Cluster, cluster

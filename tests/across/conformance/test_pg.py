@@ -145,8 +145,8 @@ def test_pg_05_a_member_goes_when_it_ends(run: Runner) -> None:
 
 def _held(group: Any) -> list[Pid] | None:
     """What the scope's own table has, with those that have just ended."""
+    from otpy._runtime._current import current
     from otpy.pg._server import Scopes
-    from otpy.runtime._current import current
 
     return current().node.own(Scopes).table["pg"].groups.table.get(group)
 
@@ -261,8 +261,8 @@ def test_pg_10_demonitor_takes_what_has_arrived_along(run: Runner) -> None:
 
 def test_pg_10_the_monitors_of_the_dead_are_forgotten(run: Runner) -> None:
     def body() -> None:
+        from otpy._runtime._current import current
         from otpy.pg._server import Scopes
-        from otpy.runtime._current import current
 
         pg.start()
         me = self_pid()
@@ -329,8 +329,8 @@ def test_pg_13_nothing_is_kept_of_a_scope_that_was_killed(run: Runner) -> None:
     """As an ETS table it goes with its process."""
 
     def body() -> None:
+        from otpy._runtime._current import current
         from otpy.pg._server import Scopes
-        from otpy.runtime._current import current
 
         ended(pg.start("other"))
         ended(pg.start())

@@ -18,9 +18,9 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy._runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.pg._server import Scopes
-from otpy.runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
-from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from tests.helpers.nodes import Cluster, cluster
 

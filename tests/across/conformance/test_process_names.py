@@ -7,8 +7,8 @@ import threading
 import pytest
 
 from otpy import process
+from otpy._runtime.node import Node
 from otpy.process import self_pid
-from otpy.runtime.node import Node
 from otpy.terms.errors import (
     BadArgument,
     NameTaken,

@@ -144,7 +144,7 @@ def test_proc_30_huge_timeouts_are_fine(world: World) -> None:
 @everywhere
 def test_proc_31_a_call_does_not_scan_the_mailbox(world: World) -> None:
     """PROC-31: call latency must not degrade with a huge unrelated mailbox."""
-    from otpy.runtime._current import current
+    from otpy._runtime._current import current
 
     looks = 0
 

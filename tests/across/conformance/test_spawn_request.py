@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, Down, Exit, Pid, process, self_pid
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.terms.messages import SpawnReply
 from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import nothing_more, wait

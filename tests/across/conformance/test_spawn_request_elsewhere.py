@@ -17,7 +17,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]

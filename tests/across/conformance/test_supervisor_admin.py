@@ -20,7 +20,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.children import (

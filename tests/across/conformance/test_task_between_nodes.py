@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, Done, Pid, process, self_pid, task, task_supervisor
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 from tests.across.conformance.simulated_nodes import A, B, two_nodes
 
 

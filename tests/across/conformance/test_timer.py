@@ -19,7 +19,7 @@ from otpy import (
     self_pid,
     timer,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import ClusterSimulation, eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.runner import Runner

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from otpy import Node
-from otpy.simulation.scheduler import Simulation
+from otpy._simulation.scheduler import Simulation
 from tests.across.differential.cases import Case
 from tests.across.differential.logs import Entry, wire
 from tests.across.differential.play import play

@@ -19,7 +19,7 @@ anything: so what one thing caused stands after it. ``beam.exs`` does the same o
 from typing import Any
 
 from otpy import dynamic_supervisor, gen_server, process, supervisor, sys
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.terms.errors import (
     AlreadyStarted,
     BadChildSpec,

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from otpy import dynamic_supervisor, process, supervisor
-from otpy.behaviours._machines.supervision import Child, Restarts
-from otpy.behaviours._supervision.children import start, stop_children
+from otpy._behaviours._machines.supervision import Child, Restarts
+from otpy._behaviours._supervision.children import start, stop_children
 from tests.across.differential.cases import Case, draw, make
 from tests.across.differential.compare import (
     OTPY,

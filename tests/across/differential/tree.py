@@ -14,7 +14,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.behaviours.results import IGNORE, Stop
+from otpy._behaviours.results import IGNORE, Stop
 from otpy.terms.errors import StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid

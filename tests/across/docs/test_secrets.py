@@ -205,7 +205,7 @@ def test_sentry_gets_no_variables_of_the_frames_of_otpy(tmp_path, collectors):
 WITHOUT_EXCEPTION = """
 import atexit
 from otpy import CallExit, Command, GenServer, Ok, Stop, gen_server, process
-from otpy.runtime.logger import logger
+from otpy._runtime.logger import logger
 
 class Accounts(GenServer, hide_state=True):
     def init(self, arg):

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from otpy.distribution.codec import decode_exact, encode_stored
+from otpy._distribution.codec import decode_exact, encode_stored
 from tests.helpers.paths import DOCS
 
 

@@ -17,8 +17,8 @@ import os
 import signal
 
 from otpy import GenServer, asgi, supervisor
-from otpy.runtime._current import current
-from otpy.runtime._mistakes import warn_once
+from otpy._runtime._current import current
+from otpy._runtime._mistakes import warn_once
 
 class Last(GenServer):
     def init(self, arg):

@@ -8,8 +8,8 @@ from examples.llm_chat import model
 from examples.llm_chat.app import app
 from examples.llm_chat.conversation import Conversation
 from otpy import GenServer, Ok, aio, gen_server, pubsub
+from otpy._runtime._current import current
 from otpy.horde._key.horde import find
-from otpy.runtime._current import current
 
 TURN_TIME = 8  # seconds
 answers = set()

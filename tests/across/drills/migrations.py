@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from otpy import MySQL, Postgres, election, node, process, supervisor
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from tests.helpers.servers import module_of
 
 SERVERS = []

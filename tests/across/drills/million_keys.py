@@ -12,9 +12,9 @@ import time
 from array import array
 
 from otpy import MaybeHandled, OtpyError, Task, erpc, horde, node, supervisor, task
+from otpy._runtime._current import current
 from otpy.horde import dynamic_supervisor
 from otpy.horde._key.horde import find
-from otpy.runtime._current import current
 from tests.across.drills.many_keys import Green
 from tests.helpers.waiting import until
 

@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 from otpy import GenServer, Ok, gen_server, horde
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.table import table_at
 from otpy.testing import record

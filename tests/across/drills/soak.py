@@ -27,8 +27,8 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy._runtime._current import current
 from otpy.cron import Cron
-from otpy.runtime._current import current
 
 # The default heartbeats would be most of the load, and the default log would take hours to fill.
 TIMINGS = ra.Timings(heartbeat=0.5, election=2, snapshot_entries=20, kept_entries=5)

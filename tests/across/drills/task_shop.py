@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 from functools import partial
 
 from otpy import GenServer, Ok, PubSub, gen_server, horde, pubsub
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.table import table_at
 from otpy.testing import record

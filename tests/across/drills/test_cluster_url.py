@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from otpy import BadArgument, GenServer, Global, Ok, Reply, global_, horde, node, supervisor
-from otpy.simulation.cluster import ClusterSimulation
+from otpy._simulation.cluster import ClusterSimulation
 from otpy.testing import Drill
 from tests.helpers.waiting import until
 

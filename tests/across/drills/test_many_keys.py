@@ -8,7 +8,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from otpy.horde._storage.proof_rows import PROOF
 from tests.across.drills.many_keys import PATIENT, TABLE
 from tests.across.drills.programs import answer, otpy_run

@@ -13,7 +13,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from otpy.distribution.codec import decode, encode_stored
+from otpy._distribution.codec import decode, encode_stored
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sql import Postgres

@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy.distribution.codec import decode
+from otpy._distribution.codec import decode
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.row_body import unpacked
 from otpy.testing import eventually

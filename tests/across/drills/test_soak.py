@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from otpy.runtime.dead_pids import DeadPids
+from otpy._runtime.dead_pids import DeadPids
 from otpy.testing import Drill
 from tests.across.drills import soak  # noqa: F401 - an error of a node may name its classes
 from tests.across.drills.census import census, growing
@@ -107,6 +107,6 @@ def test_a_planted_leak_is_found_with_its_owner():
     for number in range(4):
         owner.planted["inner"].append(number)
         samples.append(census())
-    name = "otpy.runtime.dead_pids.DeadPids.planted"
+    name = "otpy._runtime.dead_pids.DeadPids.planted"
     assert name in leaks(samples, Counter(samples[0]))
     assert name not in leaks(samples, Counter(samples[-1]))

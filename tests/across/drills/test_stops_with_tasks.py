@@ -85,7 +85,7 @@ import asyncio, os, signal, threading
 import otpy
 from otpy import GenServer, Task, aio, asgi, gen_server, horde, supervisor, wsgi
 from otpy.horde._key.horde import find
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.testing import eventually
 
 begun = threading.Event()

@@ -47,11 +47,11 @@ from otpy import (
     task,
     task_supervisor,
 )
+from otpy._runtime._current import current
 from otpy.cron import RaftLedger
 from otpy.gen_stage import Consumer, Emit, Producer
 from otpy.horde.dynamic_supervisor import DynamicSupervisor as Horde
 from otpy.horde.registry import Registry as HordeRegistry
-from otpy.runtime._current import current
 from otpy.terms.errors import CallExit, OtpyError
 from otpy.testing import record
 from tests.across.endurance import failures

@@ -35,7 +35,7 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 from otpy.supervisor import child_spec
 from tests.across.exactly_one.witness import PERIOD
 

@@ -8,9 +8,9 @@ import sys
 import pytest
 
 import otpy
-from otpy.behaviours._callback_module import ChildClass
+from otpy._behaviours._callback_module import ChildClass
+from otpy._runtime.process_state import Process
 from otpy.election import StoreElection
-from otpy.runtime.process_state import Process
 from tests.across.exactly_one.cells import (
     AXES,
     CHILDREN,

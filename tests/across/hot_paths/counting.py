@@ -6,9 +6,9 @@ from collections import Counter
 from math import inf
 from pathlib import Path
 
-from otpy.runtime._current import current_or_none
-from otpy.runtime.source_lines import OTPY
-from otpy.runtime.tasks import TaskProcess
+from otpy._runtime._current import current_or_none
+from otpy._runtime.source_lines import OTPY
+from otpy._runtime.tasks import TaskProcess
 
 ROUNDS = 5
 STEPS = 20  # operations of a round

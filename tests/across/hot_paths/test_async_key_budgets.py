@@ -7,7 +7,7 @@ cast, so a key without a store must not use one.
 import pytest
 
 from otpy import GenServer, Ok, aio, gen_server, horde, self_pid, task
-from otpy.runtime._current import SyncCode
+from otpy._runtime._current import SyncCode
 from tests.across.hot_paths.counting import Calls
 
 PATIENCE = 60.0  # seconds

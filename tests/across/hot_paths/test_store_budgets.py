@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import GenServer, Ok, gen_server, horde
-from otpy.runtime.threads import Parking
+from otpy._runtime.threads import Parking
 from otpy.testing import eventually
 from tests.across.hot_paths.counting import Calls
 from tests.horde.key_tables import db as db

@@ -30,9 +30,9 @@ from otpy import (
     self_pid,
     task,
 )
+from otpy._distribution import codec
+from otpy._distribution.codec._copying import copied
 from otpy.cron import arguments
-from otpy.distribution import codec
-from otpy.distribution.codec._copying import copied
 from otpy.horde._api import frozen_dates
 from otpy.ra._immutable import is_immutable
 from otpy.testing import Simulation, assert_receive, eventually, refute_receive

@@ -18,16 +18,16 @@ from otpy import (
     start_node,
     supervisor,
 )
+from otpy._distribution.start import start_mesh
+from otpy._distribution.transport import Timings
+from otpy._distribution.zeromq import Wire
+from otpy._runtime.connections import NodeEnded
+from otpy._runtime.threads import ThreadProcess
 from otpy._stores.address import sqlite_path
 from otpy._stores.server_url import needing
 from otpy._system import files
 from otpy._system.polling import READABLE, WRITABLE, Select, Waker, new_poll
 from otpy.discovery import Static
-from otpy.distribution.start import start_mesh
-from otpy.distribution.transport import Timings
-from otpy.distribution.zeromq import Wire
-from otpy.runtime.connections import NodeEnded
-from otpy.runtime.threads import ThreadProcess
 from otpy.testing import eventually
 from tests.helpers.free_threads import IS_FREE_THREADED
 from tests.helpers.ports import free_port

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from otpy import erpc
-from otpy.distribution import codec
+from otpy._distribution import codec
 
 
 def same(value):

@@ -3,7 +3,7 @@
 import mixed_keys
 
 from otpy import At, gen_server, node, self_pid
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 
 CALLS = 150  # to each peer in one round
 

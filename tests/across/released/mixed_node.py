@@ -42,7 +42,7 @@ from otpy import (
     start_node,
     supervisor,
 )
-from otpy.distribution import handshake
+from otpy._distribution import handshake
 from otpy.terms.signals import CastSignal
 from otpy.testing import eventually
 

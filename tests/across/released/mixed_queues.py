@@ -7,7 +7,7 @@ from opentelemetry import trace
 from tenacity import stop_after_attempt
 
 from otpy import GenServer, Ok, gen_server, horde, process, self_pid, tracing
-from otpy.behaviours._methods import MethodCall
+from otpy._behaviours._methods import MethodCall
 
 SPAN = trace.NonRecordingSpan(trace.SpanContext(0x75, 0x1, False, trace.TraceFlags(1)))
 

@@ -20,7 +20,7 @@ from otpy import (
     gen_server,
     registry,
 )
-from otpy.distribution import codec
+from otpy._distribution import codec
 
 
 class Colour(enum.Flag):

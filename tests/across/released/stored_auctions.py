@@ -11,8 +11,8 @@ from mixed_auctions import Lot, bid_of, check_lots, deposit_for, deposits, origi
 from mixed_shop import TIMEOUT, Bank, Item, Transfer
 
 from otpy import Node, gen_server, horde, node, ra, supervisor
-from otpy.distribution.codec import decode_exact, encode_stored
-from otpy.runtime._current import current
+from otpy._distribution.codec import decode_exact, encode_stored
+from otpy._runtime._current import current
 
 BIDDERS = ["ann", "bob"]
 LONG_AGO = datetime(2020, 1, 1, tzinfo=UTC)

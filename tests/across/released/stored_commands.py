@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy import Command, supervisor
-from otpy.distribution.codec import decode_exact, encode_stored
+from otpy._distribution.codec import decode_exact, encode_stored
 
 # The first id is plain text. Each of the others has a digest, for a different reason.
 COMMANDS = [

@@ -10,7 +10,7 @@ from unittest.mock import patch
 from mixed_shop import HEARD, TIMEOUT, Warmer, hear
 
 from otpy import election, gen_server
-from otpy.distribution.codec import decode_exact, encode_stored
+from otpy._distribution.codec import decode_exact, encode_stored
 from otpy.testing import eventually
 
 LOCKS = """

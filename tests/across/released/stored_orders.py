@@ -22,9 +22,9 @@ from mixed_shop import TIMEOUT, Item
 from tenacity import stop_after_attempt
 
 from otpy import GenServer, Node, Ok, election, gen_server, horde, process, supervisor, task
+from otpy._runtime._current import current
 from otpy.horde._storage.sql import CREATED
 from otpy.horde._storage.table import table_at
-from otpy.runtime._current import current
 from otpy.testing import eventually
 
 WRITTEN = datetime(2020, 1, 1, tzinfo=UTC)

@@ -22,7 +22,7 @@ from stored_orders import AN_HOUR, WRITTEN, hordes_in
 from tenacity import retry_if_result
 
 from otpy import GenServer, Node, Ok, gen_server, horde, tracing
-from otpy.behaviours._methods import MethodCall
+from otpy._behaviours._methods import MethodCall
 from otpy.horde._tasks import attempts
 from otpy.testing import eventually
 

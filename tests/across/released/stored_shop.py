@@ -19,7 +19,7 @@ import mixed_values
 from mixed_shop import TIMEOUT, Item, Transfer, books, origin_of
 
 from otpy import cron, gen_server, node, process, ra, supervisor
-from otpy.distribution.codec import decode_exact, encode_stored
+from otpy._distribution.codec import decode_exact, encode_stored
 from otpy.testing import eventually
 
 # Each entry runs once and is paused, because cron keeps the last row of an entry for ever.

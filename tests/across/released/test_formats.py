@@ -22,11 +22,11 @@ import pytest
 
 from otpy import Cron, Node, NodeNameTaken, global_, self_pid, start_node
 from otpy import node as nodes
+from otpy._distribution._machines.dialing import Entry
+from otpy._distribution._unlisted import UnlistedNodes
+from otpy._distribution.directory import Directory
+from otpy._distribution.file_lock import FileLock
 from otpy._system.users import user_id
-from otpy.distribution._machines.dialing import Entry
-from otpy.distribution._unlisted import UnlistedNodes
-from otpy.distribution.directory import Directory
-from otpy.distribution.file_lock import FileLock
 from otpy.election._fence.mark import Mark
 from otpy.horde._storage import archive
 from otpy.horde._storage.sqlite import Sqlite

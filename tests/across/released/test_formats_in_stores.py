@@ -9,9 +9,9 @@ from functools import partial
 
 import pytest
 
+from otpy._distribution.cookie import signing_key
 from otpy._joining.roster import proof_of
 from otpy._joining.setting import TABLES, kind_of
-from otpy.distribution.cookie import signing_key
 from otpy.testing import eventually
 from tests.across.released.members import COOKIE
 from tests.across.released.samples import (

@@ -7,7 +7,7 @@ from uuid import uuid4
 import pytest
 
 import otpy
-from otpy.distribution._releases import OLDEST_RELEASE, is_too_old
+from otpy._distribution._releases import OLDEST_RELEASE, is_too_old
 from tests.across.released.members import COOKIE, environment_for
 from tests.helpers.programs import PYTHON
 from tests.helpers.releases import RELEASES, home_of
@@ -52,7 +52,7 @@ app = wsgi.Lifespan(lambda environ, respond: [], children, strategy="one_for_one
 """
 # This turns the current version into a later release, which no longer connects to this one.
 LATER = """
-from otpy.distribution import _releases, handshake
+from otpy._distribution import _releases, handshake
 handshake.__version__ = _releases.__version__ = "7.1.0"
 _releases.OLDEST_RELEASE = "7.0"
 """

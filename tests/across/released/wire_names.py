@@ -37,7 +37,7 @@ import surface
 from django.conf import settings
 
 import otpy
-from otpy.distribution import codec
+from otpy._distribution import codec
 from otpy.terms.errors import OtpyError
 
 HOME = Path(otpy.__file__).parents[1]

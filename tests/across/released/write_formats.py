@@ -17,8 +17,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from otpy import start_node
+from otpy._distribution.cookie import stored_cookie
 from otpy.discovery import Static
-from otpy.distribution.cookie import stored_cookie
 from otpy.testing import eventually
 from tests.across.released.members import COOKIE, HERE, Member, ask_all, leading_with
 from tests.helpers.releases import CURRENT

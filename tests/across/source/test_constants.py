@@ -69,13 +69,13 @@ def test_no_test_changes_a_constant_of_otpy():
     "change",
     [
         'monkeypatch.setattr(vitals, "LONG_QUEUE", 1)',
-        'monkeypatch.setattr("otpy.runtime._watch.vitals.LONG_QUEUE", 1)',
+        'monkeypatch.setattr("otpy._runtime._watch.vitals.LONG_QUEUE", 1)',
         'mock.patch.object(vitals, "LONG_QUEUE", 1)',
-        "import otpy.runtime._watch.vitals as figures; figures.LONG_QUEUE = 1",
+        "import otpy._runtime._watch.vitals as figures; figures.LONG_QUEUE = 1",
         "vitals.LONG_QUEUE += 1",
         "vitals.LONG_QUEUE, kept = 1, 2",
     ],
 )
 def test_each_way_to_change_a_constant_is_found(change):
-    source = f"from otpy.runtime._watch import vitals; {change}"
-    assert changed_constants(source) == [(1, "otpy.runtime._watch.vitals.LONG_QUEUE")]
+    source = f"from otpy._runtime._watch import vitals; {change}"
+    assert changed_constants(source) == [(1, "otpy._runtime._watch.vitals.LONG_QUEUE")]

@@ -59,12 +59,12 @@ def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
         for name, text in sources("otpy")
         for groups in BY_NAME.findall(text)
     }
-    assert ("otpy.distribution.codec.arrays", "numpy") in found
+    assert ("otpy._distribution.codec.arrays", "numpy") in found
     foreign = {"__main__", "freezegun", "opentelemetry", "pydevd", "sqlalchemy", "structlog"}
     foreign |= {*sys.stdlib_module_names, *OPTIONAL}
     own = {(name, module) for name, module in found if module.partition(".")[0] not in foreign}
     # The plugin loads in every run of pytest, and waits for no log records if otpy is not used.
-    assert own == {("otpy.testing.plugin", "otpy.runtime.logger")}
+    assert own == {("otpy.testing.plugin", "otpy._runtime.logger")}
 
 
 def test_only_these_modules_read_the_path_of_a_file():
@@ -72,8 +72,8 @@ def test_only_these_modules_read_the_path_of_a_file():
     found = {name for name, text in sources("otpy") if re.search(r"\b__file__\b", text)}
     assert found == {
         # The folder of the package, to tell otpy's frames from the user's.
-        "otpy.runtime.source_lines",
-        "otpy.simulation.search",
+        "otpy._runtime.source_lines",
+        "otpy._simulation.search",
         "otpy.tools.run.stacks",
         # Data files beside the module.
         "otpy.metrics.__init__",
@@ -81,18 +81,18 @@ def test_only_these_modules_read_the_path_of_a_file():
         # The origin of a log record.
         "otpy.tools.run.program",
         # The files of the user's code and of libraries.
-        "otpy.behaviours._read_only",
+        "otpy._behaviours._read_only",
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
-        "otpy.distribution.zeromq",
+        "otpy._distribution.zeromq",
         "otpy.global_._kinship",
         "otpy.horde._storage.scripts",
         "otpy._stores.libpq",
         "otpy.peer._context",
-        "otpy.runtime._watch.frames",
+        "otpy._runtime._watch.frames",
         "otpy.peer._loading",
         "otpy.ra._code_digest",
-        "otpy.runtime._watch.interrupt",
+        "otpy._runtime._watch.interrupt",
         "otpy.testing._cluster_process",
     }
 

@@ -19,7 +19,7 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.inspection.cluster import inspecting
+from otpy._inspection.cluster import inspecting
 from tests.across.unreadable.two_releases import (
     NEW,
     OLD,

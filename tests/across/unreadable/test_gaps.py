@@ -2,8 +2,8 @@
 
 import pytest
 
-from otpy.distribution.codec import encode, encode_released, open_payload
-from otpy.distribution.codec.format import read
+from otpy._distribution.codec import encode, encode_released, open_payload
+from otpy._distribution.codec.format import read
 from otpy.terms.gaps import filled, gap_in
 from tests.distribution.releases import release
 

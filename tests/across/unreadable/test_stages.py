@@ -3,8 +3,8 @@
 import pytest
 
 from otpy import At, GenStage, gen_stage, process
+from otpy._runtime._current import current
 from otpy.gen_stage import BroadcastDispatcher, Consumer, Emit, Producer, ProducerConsumer
-from otpy.runtime._current import current
 from tests.across.unreadable.two_releases import (
     NEW,
     OLD,

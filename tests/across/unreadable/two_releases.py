@@ -3,7 +3,7 @@
 import sys
 import types
 
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 
 HEAD = """
 from dataclasses import dataclass, field

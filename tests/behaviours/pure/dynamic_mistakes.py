@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy.behaviours._machines.supervision import Child, Dynamic, DynamicStep, StartChild
+from otpy._behaviours._machines.supervision import Child, Dynamic, DynamicStep, StartChild
 from otpy.terms.pid import Pid
 from tests.behaviours.pure.supervisors import CONFLICT
 

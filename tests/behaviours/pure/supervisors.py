@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import chain, repeat, takewhile
 from typing import Any
 
-from otpy.behaviours._machines.supervision import (
+from otpy._behaviours._machines.supervision import (
     Child,
     Restarts,
     Shutdown,

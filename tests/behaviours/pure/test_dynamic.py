@@ -7,7 +7,7 @@ import pytest
 from hypothesis import Phase, find, given, settings
 from hypothesis import strategies as st
 
-from otpy.behaviours._machines.supervision import Child, Dynamic, DynamicStep, Shutdown, StartChild
+from otpy._behaviours._machines.supervision import Child, Dynamic, DynamicStep, Shutdown, StartChild
 from otpy.terms.pid import Pid
 from tests.behaviours.pure.dynamic_mistakes import MISTAKES
 from tests.behaviours.pure.supervisors import CONFLICT, CRASHES, ORDERLY, TOO_MANY

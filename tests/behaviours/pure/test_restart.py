@@ -7,7 +7,7 @@ import pytest
 from hypothesis import Phase, find, given, settings
 from hypothesis import strategies as st
 
-from otpy.behaviours._machines.supervision import Restarts
+from otpy._behaviours._machines.supervision import Restarts
 from tests.behaviours.pure.mistakes import MISTAKES
 from tests.behaviours.pure.supervisors import (
     AUTO,

@@ -7,8 +7,8 @@ is notified after what has arrived. Replicas end and start again as new processe
 from collections import Counter, deque
 from random import Random
 
-from otpy.crdt._machines.exchange import Discover, Exchange, Send, SendChanges
-from otpy.crdt._machines.messages import packed, read
+from otpy._crdt._machines.exchange import Discover, Exchange, Send, SendChanges
+from otpy._crdt._machines.messages import packed, read
 from otpy.global_._machines.names import Unwatch, Watch
 from otpy.terms.pid import Pid
 

@@ -8,7 +8,7 @@ that a living one has heard of.
 from collections import Counter
 from random import Random
 
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.terms.pid import Pid
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.crdt._machines.replicated_map import DELETED, ReplicatedMap
+from otpy._crdt._machines.replicated_map import DELETED, ReplicatedMap
 from otpy.terms.pid import Pid
 from tests.crdt.pure.replicated_maps import History
 

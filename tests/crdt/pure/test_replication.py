@@ -5,10 +5,10 @@ import os
 import msgspec
 import pytest
 
-from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT, ANSWER_TIMEOUT, Exchange, SendChanges
-from otpy.crdt._machines.messages import Rows, Update, packed, read
-from otpy.crdt._machines.replicated_map import ReplicatedMap, Version
-from otpy.distribution.codec import decode, encode
+from otpy._crdt._machines.exchange import ABSENCE_TIMEOUT, ANSWER_TIMEOUT, Exchange, SendChanges
+from otpy._crdt._machines.messages import Rows, Update, packed, read
+from otpy._crdt._machines.replicated_map import ReplicatedMap, Version
+from otpy._distribution.codec import decode, encode
 from otpy.terms.pid import Pid
 from tests.crdt.pure.replicas import Network, play
 from tests.helpers.simulations import in_parts

@@ -16,10 +16,10 @@ from math import inf
 from typing import NamedTuple
 
 from otpy import process, supervisor
+from otpy._runtime._current import current
+from otpy._runtime.spawning import launch
 from otpy.cron import Cron, MemoryLedger
 from otpy.cron.scheduler import NAME
-from otpy.runtime._current import current
-from otpy.runtime.spawning import launch
 from otpy.terms.errors import OtpyError, StoreError
 from otpy.testing import Simulation
 from tests.cron.virtual import at

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from typing import Any
 
 from otpy import GenServer, Pid, cluster_ready, erpc, gen_server, process, start_node
+from otpy._runtime.limits import Overflow
 from otpy._system.kernel import own_memory
-from otpy.runtime.limits import Overflow
 
 COOKIE = "the cookie of the benchmarks"
 STEP = 0.001  # seconds of work for one message

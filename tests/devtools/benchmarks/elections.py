@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from otpy import Node, gen_server, start_node
+from otpy._runtime.ports import SystemClock
 from otpy.election import Memory
 from otpy.election.store import StoreElection
-from otpy.runtime.ports import SystemClock
 from tests.devtools.benchmarks.elections_ends import TIMEOUT, job, text_of
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 from typing import Any
 
 from otpy import Leader, Ok, gen_server, start_node
+from otpy._runtime.ports import SystemClock
 from otpy.election.store import Acquired, StoreElection
-from otpy.runtime.ports import SystemClock
 
 TIMEOUT = 60.0  # seconds in which somebody must lead
 

@@ -3,10 +3,10 @@
 import time
 
 from otpy import GenServer, NotRegistered, Ok, Pid, Via, gen_server, node, process, supervisor
-from otpy.distribution.outbox import Outbox
+from otpy._distribution.outbox import Outbox
+from otpy._runtime._current import current
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._registry.server import find
-from otpy.runtime._current import current
 from tests.devtools.benchmarks.scale_ends import rss
 
 NAMES, JOBS = "names", "jobs"

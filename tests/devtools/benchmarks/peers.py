@@ -14,7 +14,7 @@ import greenlet
 import pykka
 
 from otpy import GenServer, Node, NoReply, Ok, Pid, Reply, aio, gen_server, process, self_pid
-from otpy.runtime._default import default_or_none, set_default_node
+from otpy._runtime._default import default_or_none, set_default_node
 
 
 class Green(GenServer[int], green=True):

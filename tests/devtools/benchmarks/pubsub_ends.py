@@ -3,8 +3,8 @@
 import time
 
 from otpy import Presence, presence, process
+from otpy._runtime._current import current
 from otpy.presence._server import find
-from otpy.runtime._current import current
 
 ROOM = "room"
 POLL = 0.0002  # seconds

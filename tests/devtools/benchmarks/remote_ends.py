@@ -27,8 +27,8 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
+from otpy._distribution.mesh import Mesh
+from otpy._distribution.start import start_mesh
 from tests.devtools.benchmarks.between_hosts import stay_on_zeromq
 
 HOST = "127.0.0.1"

@@ -16,7 +16,7 @@ IMPORTS = {
     "otpy, a server": "from otpy import GenServer, gen_server, supervisor",
     "otpy, a node and a mesh": (
         "from otpy import GenServer, Node, gen_server, supervisor, global_; "
-        "from otpy.distribution.start import start_mesh"
+        "from otpy._distribution.start import start_mesh"
     ),
     "otpy, a started node": (
         "from otpy import GenServer, gen_server, start_node, supervisor; "

@@ -8,7 +8,7 @@ from functools import partial
 
 import msgspec
 
-from otpy.distribution.codec import decode, encode
+from otpy._distribution.codec import decode, encode
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_floor, show_peer
 from tests.devtools.benchmarks.worker import worker

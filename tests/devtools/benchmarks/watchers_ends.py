@@ -4,8 +4,8 @@ import os
 import time
 
 from otpy import GenServer, Ok, gen_server, horde, process, supervisor
+from otpy._runtime._current import current
 from otpy.horde._hosting.unfinished import saved_loops
-from otpy.runtime._current import current
 from otpy.testing import eventually
 
 

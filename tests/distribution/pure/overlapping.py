@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from itertools import combinations
 from typing import Any
 
-from otpy.distribution._machines.overlapping_partitions import (
+from otpy._distribution._machines.overlapping_partitions import (
     Disconnect,
     OverlappingPartitions,
     Reconnect,

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from otpy.distribution._machines.session import Deliver, Down, Effect, Session, Up
+from otpy._distribution._machines.session import Deliver, Down, Effect, Session, Up
 from otpy.terms.pid import Creation
 
 SILENCE, HANDSHAKE_TIMEOUT = 10.0, 5.0

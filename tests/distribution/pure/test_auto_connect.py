@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy.distribution._machines.dialing import AutoConnect, AutoConnecting
+from otpy._distribution._machines.dialing import AutoConnect, AutoConnecting
 
 B, C = "b@127.0.0.1", "c@127.0.0.1"
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from otpy.distribution._machines.digests import MAX_QUESTIONS, Digests, digest_of
+from otpy._distribution._machines.digests import MAX_QUESTIONS, Digests, digest_of
 
 
 def seeing(view: str) -> Digests:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution._machines.dialing import (
+from otpy._distribution._machines.dialing import (
     DIAL_AGAIN,
     MAX_NODES,
     Dialing,

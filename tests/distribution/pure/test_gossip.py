@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution._machines import gossip
-from otpy.distribution._machines.gossip import MARK, MAX_NODES, MAX_PACKET, Gossip, Packet
+from otpy._distribution._machines import gossip
+from otpy._distribution._machines.gossip import MARK, MAX_NODES, MAX_PACKET, Gossip, Packet
 from otpy.terms.pid import Creation
 
 KEY, OTHER = b"k" * 32, b"o" * 32

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from otpy.distribution._machines.interleaving import Entry, LargeMessage, SendQueue
+from otpy._distribution._machines.interleaving import Entry, LargeMessage, SendQueue
 
 pytestmark = pytest.mark.search
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from otpy.distribution._machines.overlapping_partitions import (
+from otpy._distribution._machines.overlapping_partitions import (
     Disconnect,
     OverlappingPartitions,
     Peer,

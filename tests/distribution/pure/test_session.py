@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution._machines.session import Deliver, Down, Effect, Session, Up
+from otpy._distribution._machines.session import Deliver, Down, Effect, Session, Up
 from otpy.terms.pid import Creation
 
 PEER = Creation(1, "b@127.0.0.1", 7)

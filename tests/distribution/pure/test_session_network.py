@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from otpy.distribution._machines.session import Deliver, Down, Effect, Frame, Session, Up
+from otpy._distribution._machines.session import Deliver, Down, Effect, Frame, Session, Up
 from otpy.terms.pid import Creation
 from tests.distribution.pure.sessions import Network, NeverUpError
 

@@ -11,11 +11,11 @@ from django.test.utils import CaptureQueriesContext
 
 from billing.models import Subscription
 from otpy import BadArgument, Stop, election, gen_server, process, task
+from otpy._runtime._current import current
+from otpy._runtime.framework import scoped
 from otpy.django import DatabaseElection
 from otpy.election import LeaseLost
 from otpy.election._fence.for_django import INSISTED
-from otpy.runtime._current import current
-from otpy.runtime.framework import scoped
 from otpy.testing import eventually
 from tests.election.fence.shop import Job, inside, leads, turn_off_watches
 

@@ -6,9 +6,9 @@ import pytest
 from sqlalchemy import exc, text
 
 from otpy import BadArgument, StoreRefused, election, process
+from otpy._runtime._current import current
 from otpy.election import LeaseLost
 from otpy.election._messages import CheckHolder
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, inside, leads, write
 from tests.helpers.waiting import until

@@ -8,8 +8,8 @@ from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from otpy import election, gen_server
+from otpy._runtime._current import current
 from otpy.election import LeaseLost
-from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, AsyncJob, Job, inside, leads, write
 

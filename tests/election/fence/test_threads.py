@@ -13,8 +13,8 @@ import pytest
 from sqlalchemy import NullPool, create_engine
 
 from otpy import Task, election, gen_server, process, supervisor, task
+from otpy._runtime._ending.origins import current_terms
 from otpy.election import LeaseLost
-from otpy.runtime._ending.origins import current_terms
 from otpy.testing import eventually
 from tests.election.fence.shop import Job, inside, leads, write
 from tests.helpers.waiting import until

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from itertools import combinations, count
 from random import Random
 
-from otpy.crdt._machines.exchange import Discover, Exchange, Send, SendChanges
-from otpy.crdt._machines.messages import packed, read
+from otpy._crdt._machines.exchange import Discover, Exchange, Send, SendChanges
+from otpy._crdt._machines.messages import packed, read
 from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._members._machines.liveness import LEAVING, Liveness
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Claim, Directory, Grant, Release

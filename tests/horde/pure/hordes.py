@@ -7,7 +7,7 @@ starts and stops nothing.
 
 from collections import Counter
 
-from otpy.crdt._machines.messages import read
+from otpy._crdt._machines.messages import read
 from otpy.horde._children._machines.entries import FINAL, place
 from otpy.horde._children._machines.entry_index import REMEMBERED_TIME
 from otpy.horde._children._machines.supervisor import Children, Start, Stop

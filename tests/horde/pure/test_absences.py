@@ -1,6 +1,6 @@
 """For how long a supervisor that was lost counts as one that may still run children."""
 
-from otpy.crdt._machines.exchange import Exchange
+from otpy._crdt._machines.exchange import Exchange
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.terms.pid import Pid
 

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Directory, Grant, Release
 from otpy.terms.pid import Pid
 from tests.helpers import seeds

@@ -1,6 +1,6 @@
 """Which ended replicas a map remembers when there are too many."""
 
-from otpy.crdt._machines.replicated_map import MAX_DROPPED_REPLICAS, ReplicatedMap
+from otpy._crdt._machines.replicated_map import MAX_DROPPED_REPLICAS, ReplicatedMap
 from otpy.terms.pid import Pid
 
 

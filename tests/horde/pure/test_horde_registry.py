@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._registry._machines.names import Names
 from otpy.terms.pid import Pid
 from tests.helpers.simulations import small_and_full

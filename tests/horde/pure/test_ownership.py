@@ -2,8 +2,8 @@
 
 import pytest
 
-from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.exchange import ABSENCE_TIMEOUT
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._children._machines.entries import Entry, Facts, name_epoch, place, read, written
 from otpy.horde._children._machines.entry_index import REMEMBERED_TIME, TOMBSTONE_TIME
 from otpy.horde._children._machines.supervisor import Children, Choose, HandOffDropped, Start, Stop

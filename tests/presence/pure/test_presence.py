@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from otpy.crdt._machines.messages import in_steps
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.messages import in_steps
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.presence._machine import ABSENCE_GRACE, ABSENCE_TIMEOUT, Presences
 from otpy.terms.pid import Pid
 

@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from otpy import NodeDown, NodeUp, ra
-from otpy.distribution.codec import decode, encode_released, encode_stored
+from otpy._distribution.codec import decode, encode_released, encode_stored
 from otpy.ra._machines.commands import Command
 from otpy.ra._machines.messages import COMMAND, NOTHING, pack
 from otpy.ra._machines.user_machine import KEPT_BYTES, KEPT_REPLIES, Raised, Replicated

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from otpy.distribution.codec import decode, encode, encode_released, encode_stored
+from otpy._distribution.codec import decode, encode, encode_released, encode_stored
 from otpy.ra._machines.commands import marked, read_command
 from otpy.ra._machines.user_machine import (
     KEPT_BYTES,

@@ -7,13 +7,13 @@ from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
-from otpy.distribution._listing import (
+from otpy._distribution._listing import (
     CLUSTER_VARIABLE,
     HOST_VARIABLE,
     NAME_VARIABLE,
     cluster_options,
 )
-from otpy.distribution.directory import DIRECTORY_VARIABLE
+from otpy._distribution.directory import DIRECTORY_VARIABLE
 from otpy.django._settings import IN_SETTINGS, read_settings
 from otpy.terms.errors import BadArgument
 from otpy.tools.cli import main

@@ -18,8 +18,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
-from otpy.crdt._machines.replicated_map import Key, ReplicatedMap, Version, latest
+from otpy._crdt._machines.exchange import ABSENCE_TIMEOUT
+from otpy._crdt._machines.replicated_map import Key, ReplicatedMap, Version, latest
 from otpy.horde._children._machines.entries import (
     ENTRY_FIELDS,
     FINAL,

@@ -25,7 +25,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
+from otpy._crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.horde._children._machines.entries import FINAL, Entry, Facts, place, score
 from otpy.horde._children._machines.entry_index import MEMBERS, UNLIMITED, EntryIndex
 from otpy.horde._members._machines.liveness import LEAVING, May

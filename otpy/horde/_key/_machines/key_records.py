@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
+from otpy._crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.horde._routing._machines.directory import shard_of
 from otpy.terms.values import is_tuple
 

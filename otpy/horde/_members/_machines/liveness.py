@@ -17,7 +17,7 @@ reach a majority all the same, or this one may have been the one that was cut of
 from collections.abc import Iterable
 from typing import Literal
 
-from otpy.crdt._machines.exchange import (
+from otpy._crdt._machines.exchange import (
     ABSENCE_TIMEOUT,
     LAST_CHANGES_TIMEOUT,
     WRITTEN_OFF_TIME,

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, TypeGuard
 
-from otpy.crdt._machines.replicated_map import Key, ReplicatedMap, Version, latest
+from otpy._crdt._machines.replicated_map import Key, ReplicatedMap, Version, latest
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 

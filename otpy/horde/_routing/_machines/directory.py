@@ -32,7 +32,7 @@ from hashlib import shake_128
 from struct import unpack
 from zlib import crc32
 
-from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.terms.node_messages import NodeMessage
 from otpy.terms.pid import Pid
 

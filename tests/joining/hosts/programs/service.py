@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 from otpy import GenServer, Global, Ok, Reply, node, process
-from otpy.runtime._current import current
+from otpy._runtime._current import current
 
 REPORTS = Path(os.environ["REPORTS"])
 

@@ -1,0 +1,79 @@
+"""Coroutines that the callbacks of a server return although it does not run on the event loop.
+
+An ordinary decorator hides an ``async def``. Only the result shows whether the decorator returns
+the coroutine or runs it, and by then the kind of process is fixed. So the process waits while the
+event loop runs the coroutine in its name.
+"""
+
+import types
+from collections.abc import Coroutine, Generator
+from typing import Any
+
+from otpy._runtime._current import TASK_PROCESS, THREAD
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.framework import scoped
+from otpy._runtime.offload import await_coroutine
+from otpy._runtime.process_state import Process
+from otpy._runtime.threads import ThreadProcess
+from otpy.terms.awaitables import is_coroutine_function
+from otpy.terms.plain import class_name
+
+MAX_DECORATORS = 20
+
+
+def wraps_coroutine_function(function: object) -> bool:
+    """Return whether ``functools.wraps`` shows an ``async def`` behind a function."""
+    for _ in range(MAX_DECORATORS):
+        function = getattr(function, "__wrapped__", None)
+        if function is None:
+            break
+        if is_coroutine_function(function):
+            return True
+    return False
+
+
+def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any]) -> Any:
+    """Wait, as the server ``proc``, for the coroutine of a callback; return its result."""
+    node = proc.node
+    can_act = proc.sched is None or node.simulated  # a green process is bound to its thread
+
+    async def run() -> Any:
+        TASK_PROCESS.set(None)
+        try:
+            return await (_as_process(proc, coroutine) if can_act else coroutine)
+        finally:
+            if TASK_PROCESS.get() is not None:
+                warn_once(
+                    node,
+                    "callback_as_separate_process",
+                    f"An async callback of {class_name(cls)} has used otpy as a separate process, "
+                    "whose pid, links and subscriptions end with the callback. To run the whole "
+                    "server on the event loop, define init with async def and without a decorator",
+                )
+
+    async def run_in_scope() -> Any:
+        return await scoped(node, run)
+
+    if isinstance(proc, ThreadProcess):
+        proc.on_loop = node.loop
+    return await_coroutine(run_in_scope())
+
+
+@types.coroutine
+def _as_process(proc: Process, coroutine: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Any]:
+    """Await a coroutine, with ``proc`` as the current process during each of its steps."""
+    error: BaseException | None = None
+    while True:
+        before = THREAD.proc
+        THREAD.proc = proc
+        try:
+            awaited = coroutine.send(None) if error is None else coroutine.throw(error)
+        except StopIteration as end:
+            return end.value
+        finally:
+            THREAD.proc = before
+            error = None
+        try:
+            yield awaited
+        except BaseException as raised:  # noqa: BLE001 - the coroutine gets it
+            error = raised

@@ -1,0 +1,70 @@
+"""The log lines about the casts that are lost when a supervisor stops its children.
+
+A caller gets an error when its server stops, but nobody else would learn of a lost cast. The lines
+are not recorded as losses of the program's stop, so they do not change the exit code.
+"""
+
+import logging
+from collections import Counter
+
+from otpy._behaviours._loop import BehaviourLoop
+from otpy._behaviours._supervision.titles import title_of
+from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime._test_program import is_test_program
+from otpy._runtime.limits import described
+from otpy._runtime.logger import logger
+from otpy._runtime.mailbox import dropped_text
+from otpy._runtime.process_state import Process
+from otpy._runtime.reports import with_report
+from otpy.terms.texts import shown
+
+LOG = logger("otpy.supervisor")
+MAX_NAMED = 5  # kinds of children that one line lists at most
+REMEDY = (
+    "A server handles the casts that have arrived before its stop, as far as its shutdown= time "
+    "and the deadline allow. It drops later casts, so list their senders after the server, and let "
+    "it take its own next step in handle_continue. It also drops them in a restart after a crash, "
+    "so use calls for requests that must not be lost"
+)
+CAST_TO_NOBODY = (
+    "%s is about to stop, and loses its casts to %s, which is not running. Children stop in "
+    "reverse order, so list a server before those that cast to it"
+)
+
+# The specification of each stopped child that has left casts unhandled, and the number of those.
+DroppedCasts = list[tuple[ChildSpec, int]]
+
+
+def report_dropped_casts(supervisor: str, dropped: DroppedCasts) -> None:
+    """Log one line for all children of a supervisor, which is given as the log should name it."""
+    by_title = Counter[str]()
+    for spec, count in dropped:
+        by_title[title_of(spec)] += count
+    total, named = by_title.total(), by_title.most_common(MAX_NAMED)
+    if len(by_title) == 1:
+        receivers = named[0][0]
+    else:
+        receivers = ", ".join(f"{title} ({count})" for title, count in named)
+        receivers += " and others" if len(by_title) > MAX_NAMED else ""
+    children = "a child" if len(dropped) == 1 else f"{len(dropped)} children"
+    LOG.log(
+        _level(),
+        f"Supervisor {supervisor} has stopped {children}{dropped_text(total, 'cast')} to "
+        f"{receivers}. {REMEDY}",
+        extra=with_report({"label": "dropped_casts", "dropped_messages": total}),
+    )
+
+
+def note_cast_to_nobody(sender: Process, server: object) -> None:
+    """Log the first cast of a server in a stopping tree that has found no receiver."""
+    loop = sender.server
+    if not isinstance(loop, BehaviourLoop) or loop.is_internal or loop.has_lost_cast:
+        return
+    if sender.node.deadline.is_stopping(sender.pid):
+        loop.has_lost_cast = True
+        LOG.log(_level(), CAST_TO_NOBODY, described(sender), shown(server))
+
+
+def _level() -> int:
+    # Most tests end with casts that nobody needs, and many assert that no warning is logged.
+    return logging.INFO if is_test_program() else logging.WARNING

@@ -1,0 +1,34 @@
+"""Whether the user expects a permanent child to end normally, as a listener does."""
+
+from typing import Any
+
+from otpy._behaviours._callback_module import ChildClass
+from otpy._behaviours.child_spec import ChildSpec, ElectedSpec
+from otpy._runtime._role import Role
+from otpy._runtime.node import Node
+from otpy.terms.values import is_tuple, type_of
+
+
+def has_written_backoff(node: Node, spec: ChildSpec) -> bool:
+    """Return whether the user has given the child a ``backoff=``, instead of otpy implying one.
+
+    ``Command``, ``every=`` and ``election=`` can each imply ``backoff=True``. A specification does
+    not record who has set that value, so in these cases it counts only in the user's own class.
+    """
+    if spec.backoff is None or spec.backoff is False or not node.own(Role).has_user_code:
+        return False
+    if spec.backoff is not True:
+        return True
+    if (cls := class_with_backoff(spec)) is not None:
+        return cls._otpy_has_users_backoff
+    return not isinstance(spec, ElectedSpec)
+
+
+def class_with_backoff(spec: ChildSpec) -> type[ChildClass] | None:
+    """Return the child's class if the child's ``backoff`` is the option of that class."""
+    cls: Any = spec.code[0] if is_tuple(spec.code) and spec.code else None
+    if issubclass(type_of(cls), type) and issubclass(cls, ChildClass):
+        found: type[ChildClass] = cls
+        if spec.backoff == found._otpy_child_options.get("backoff"):
+            return found
+    return None

@@ -1,0 +1,394 @@
+"""The receiving side of the ``sys`` protocol.
+
+Every request is answered. A process ends only by "terminate", or later, if its callbacks cannot
+handle the state that ``replace_state`` has set.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from time import localtime
+from typing import TYPE_CHECKING, Any, Protocol
+
+from otpy._behaviours._callback_module import CodeChangeRefused
+from otpy._behaviours._singleton.name_term import NAME_LOST, stop_if_lost
+from otpy._runtime._current import current, ends_caller
+from otpy._runtime.delivery import answer_call
+from otpy._runtime.logger import logger
+from otpy._runtime.mailbox import put_back
+from otpy._runtime.marks import may_use_files
+from otpy._runtime.process_state import Call, Cast, From, System, Timed
+from otpy._runtime.reports import reason_of
+from otpy._runtime.scheduler import TimedOut
+from otpy.terms.errors import ProcessExit
+from otpy.terms.messages import Timeout
+from otpy.terms.secrets import HIDDEN_STATE, redacted, up_to_nested_secret
+from otpy.terms.texts import text_of
+from otpy.terms.values import is_tuple, is_whole
+
+if TYPE_CHECKING:
+    from otpy._behaviours._loop import BehaviourLoop
+
+
+# Debugging: counts, logs and traces of a process's messages.
+
+LEAVE = "$leave"  # the kind of ``System`` message that a server sends itself to defer its shutdown
+LOG = logger("otpy.sys")
+LOGGED = ("get", "print")  # requests to ``sys.log`` for the events that it has kept
+WITH_TIMES = "get_with_times"  # a request to ``sys.statistics`` that a BEAM node makes
+DONE = "done"  # the result of a debug function that wants no more events, as in OTP
+DEFAULT_KEPT = 10  # events that ``sys.log`` keeps for True, as in OTP
+
+
+def is_statistics(flag: object) -> bool:
+    """Return whether ``flag`` is a valid argument of ``sys.statistics``."""
+    return isinstance(flag, bool) or (isinstance(flag, str) and flag == "get")
+
+
+def is_log(keep: object) -> bool:
+    """Return whether ``keep`` is a valid argument of ``sys.log``."""
+    if isinstance(keep, str):
+        return keep in LOGGED
+    return isinstance(keep, bool) or is_whole(keep, 0)
+
+
+def is_path(path: object) -> bool:
+    """Return whether ``path`` is a valid argument of ``sys.log_to_file``."""
+    return path is False or (isinstance(path, str) and bool(path))
+
+
+def is_debug_function(parts: object) -> bool:
+    """Return whether ``parts`` is a request of ``sys.install``: id, function and state."""
+    return is_tuple(parts) and len(parts) == 3 and callable(parts[1])
+
+
+class DebugFunction(Protocol):
+    """A function that returns its next state, or "done" to be removed."""
+
+    def __call__(self, state: Any, event: tuple[Any, ...], who: Any, /) -> Any: ...
+
+
+class Installed:
+    """An installed debug function; without an id of its own, the function itself is the id."""
+
+    __slots__ = ("function", "id", "state")
+
+    def __init__(self, key: Any, function: DebugFunction, state: Any) -> None:
+        self.id = key
+        self.function = function
+        self.state = state
+
+
+class Debug:
+    """Counts, log, trace, file and functions of a process, which the output calls ``who``."""
+
+    __slots__ = ("counted_since", "counts", "file", "functions", "log", "trace", "who")
+
+    def __init__(self, who: Any) -> None:
+        self.who = who
+        self.counts: dict[str, int] | None = None
+        self.counted_since: tuple[int, ...] = ()  # a local time, from the year to the second
+        self.log: deque[tuple[Any, ...]] | None = None
+        self.trace = False
+        self.file: Path | None = None
+        self.functions: list[Installed] = []
+
+    @property
+    def idle(self) -> bool:
+        """True if all debugging is off."""
+        quiet = self.counts is None and self.log is None and self.file is None
+        return quiet and not self.trace and not self.functions
+
+    def saw(self, item: Any) -> None:
+        """Count and show a message that was received."""
+        if self.counts is not None:
+            self.counts["messages_in"] += 1
+        self._event(("in", _shape(item)))
+
+    def answered(self, from_: From, reply: Any) -> None:
+        """Count and show a reply."""
+        if self.counts is not None:
+            self.counts["messages_out"] += 1
+        self._event(("out", reply, from_.pid))
+
+    @may_use_files
+    def _event(self, event: tuple[Any, ...]) -> None:
+        if self.log is not None:
+            self.log.append(event)
+        if self.trace:
+            self._print(event)
+        if self.file is not None:
+            self._write(self.file, event)
+        for installed in list(self.functions):
+            self._hand(installed, event)
+
+    def line(self, event: tuple[Any, ...]) -> str:
+        """Return an event as a line of output."""
+        return redacted(up_to_nested_secret(f"*DBG* {self.who} {event!r}"))
+
+    def _print(self, event: tuple[Any, ...]) -> None:
+        try:
+            print(self.line(event))
+        except BaseException:  # a closed output or a user's ``__repr__`` must not end the process
+            LOG.exception("%s is traced no more", self.who)
+            self.trace = False
+
+    def _write(self, path: Path, event: tuple[Any, ...]) -> None:
+        # The file is opened for each event, so that none stays open when the process ends.
+        try:
+            with path.open("a", encoding="utf-8") as file:
+                file.write(self.line(event) + "\n")
+        except OSError as error:
+            LOG.error("%s writes its events to no file any more: %s", self.who, error)
+            self.file = None
+        except BaseException:  # from a user's ``__repr__``, or for text that is not valid Unicode
+            LOG.exception("%s writes its events to no file any more", self.who)
+            self.file = None
+
+    def _hand(self, installed: Installed, event: tuple[Any, ...]) -> None:
+        try:
+            state = installed.function(installed.state, event, self.who)
+        except BaseException as error:
+            if ends_caller(error):
+                raise
+            # As in OTP it is removed, because it must not end the process that it watches.
+            LOG.exception("the debug function %r of %s is removed", installed.id, self.who)
+            state = DONE
+        if isinstance(state, str) and state == DONE:
+            self.functions.remove(installed)
+        else:
+            installed.state = state
+
+    def install(self, key: Any, function: DebugFunction, state: Any) -> None:
+        """Call the function with every event, before the functions installed earlier, as in OTP.
+
+        If a function with this id is installed already, nothing changes.
+        """
+        if not any(known.id == key for known in self.functions):
+            self.functions.insert(0, Installed(key, function, state))
+
+    def remove(self, key: Any) -> None:
+        """Remove a function, given itself or its id."""
+        self.functions = [
+            known for known in self.functions if known.id != key and known.function != key
+        ]
+
+    @may_use_files
+    def to_file(self, path: str | None) -> None:
+        """Empty a file and write all further events to it; None ends that. Raises ``OSError``."""
+        if path is not None:
+            Path(path).write_text("", encoding="utf-8")
+        self.file = None if path is None else Path(path).absolute()
+
+
+def _shape(item: Any) -> Any:
+    match item:
+        case Call(from_, request):
+            return ("$gen_call", from_.pid, request)
+        case Cast(request):
+            return ("$gen_cast", request)
+        case TimedOut():
+            return Timeout()
+        case Timed(message):
+            return message
+        case _:
+            return item
+
+
+def handle(loop: "BehaviourLoop", item: System) -> None:
+    """Answer a system message."""
+    proc = loop.proc
+    if item.kind == LEAVE:
+        raise ProcessExit(item.request)
+    if item.kind == NAME_LOST:
+        stop_if_lost(loop, item)
+        return
+    proc.take_call(item.from_)
+    if item.kind == "terminate":
+        loop.stop(item.request, None)  # the caller gets the exit reason as its answer
+    ok, value = _ask(loop, item.kind, item.request)
+    answer_call(proc, item.from_, ok, value)
+
+
+def _ask(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
+    match kind:
+        case "get_state":
+            return True, loop.get_state()
+        case "replace_state":
+            try:
+                loop.replace_state(request(loop.get_state()))
+            except BaseException as error:  # noqa: BLE001 - goes to the caller; the state stays
+                return False, ("callback_failed", reason_of(error))
+            return True, loop.get_state()
+        case "suspend":
+            if not loop.suspended:
+                loop.suspended = True
+                loop.paused_timeout, loop.idle_timeout = loop.idle_timeout, None
+            return True, None
+        case "resume":
+            if loop.suspended:
+                _resume(loop)
+            return True, None
+        case "get_status":
+            return True, status(loop)
+        case "change_code" if loop.suspended and is_change(request):
+            return _change_code(loop, *request)
+        case "change_code" if is_tuple(request):
+            return False, ("unknown_system_msg", ("change_code", *request))
+        case _ if kind in _DEBUGGING:
+            return _debugged(loop, kind, request)
+        case _:
+            unknown = kind if request is None else (kind, request)
+            return False, ("unknown_system_msg", unknown)
+
+
+def _resume(loop: "BehaviourLoop") -> None:
+    """Continue with the messages that were held back; the timeout of the last result restarts."""
+    loop.suspended = False
+    loop.idle_timeout = loop.paused_timeout
+    put_back(loop.proc)
+
+
+def _debugged(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
+    """Answer a request that changes or reads the debugging of a process."""
+    known, act = _DEBUGGING[kind]
+    if not known(request):
+        return False, ("unknown_debug", (kind, request))
+    debug = loop.debug = loop.debug or Debug(loop.proc.name or loop.proc.pid)
+    try:
+        return act(debug, request)
+    except BaseException as error:  # noqa: BLE001 - from code of the caller, which gets it
+        return False, ("EXIT", reason_of(error))
+    finally:
+        if debug.idle:
+            loop.debug = None
+
+
+def is_change(request: object) -> bool:
+    """Return whether ``request`` is a request of ``sys.change_code``."""
+    return is_tuple(request) and len(request) == 3 and isinstance(request[0], type)
+
+
+def status(loop: "BehaviourLoop") -> dict[str, Any]:
+    """Return the result of ``sys.get_status``."""
+    shown = formatted(loop, "normal", {"log": logged(loop)})
+    return {
+        "pid": loop.proc.pid,
+        "module": type(loop.module),
+        "status": "suspended" if loop.suspended else "running",
+        "parent": loop.parent,
+        "dictionary": dict(loop.proc.dictionary or {}),
+        **{key: shown[key] for key in (*loop.shown(), "log")},
+    }
+
+
+def formatted(loop: "BehaviourLoop", why: str, status: dict[str, Any]) -> dict[str, Any]:
+    """Return ``status`` and the state as the module's ``format_status`` shows them."""
+    own = loop.shown()
+    whole = {**own, **status}
+    if loop.module._otpy_hides_state:
+        whole |= {key: HIDDEN_STATE for key in own if key == loop.secret} | {"log": []}
+    try:
+        return {**whole, **loop.module.format_status(why, dict(whole))}
+    except BaseException as error:  # noqa: BLE001 - a broken format_status must hide neither a crash nor the status
+        broken = f"{type(loop.module).__qualname__}.format_status raised {type(error).__name__}"
+        return {**whole, **dict.fromkeys(own, f"{broken}: {text_of(error)}")}
+
+
+def logged(loop: "BehaviourLoop") -> list[Any]:
+    """Return the events that the process has kept for ``sys.log``, the oldest first."""
+    return list(loop.debug.log or ()) if loop.debug is not None else []
+
+
+def _change_code(
+    loop: "BehaviourLoop", module: type[Any], old_vsn: Any, extra: Any
+) -> tuple[bool, Any]:
+    try:
+        if loop.standby is not None:  # ``init`` has made no state yet
+            loop.run(loop.module._otpy_succeeded_by(module))
+            return True, None
+        changed, state = loop.module._otpy_changed_to(module, old_vsn, loop.get_state(), extra)
+    except CodeChangeRefused as refused:
+        return False, refused.reason
+    except BaseException as error:  # goes to the caller; callbacks and state stay
+        if not loop.proc.alive:
+            raise
+        return False, ("EXIT", reason_of(error))
+    loop.run(changed)
+    loop.replace_state(state)
+    return True, None
+
+
+# The handlers of debugging requests.
+
+
+def _statistics(debug: Debug, request: Any) -> tuple[bool, Any]:
+    now = localtime(current().node.clock.wall())[:6]
+    if request in ("get", WITH_TIMES):
+        if debug.counts is None:
+            return True, "no_statistics"
+        times = {"start_time": debug.counted_since, "current_time": now}
+        return True, dict(debug.counts) if request == "get" else {**debug.counts, **times}
+    debug.counts = {"messages_in": 0, "messages_out": 0} if request else None
+    debug.counted_since = now
+    return True, None
+
+
+def _log(debug: Debug, request: Any) -> tuple[bool, Any]:
+    kept = list(debug.log or ())
+    if request == "get":
+        return True, kept
+    if request == "print":
+        for event in kept:
+            print(debug.line(event))
+        return True, None
+    keep: int = DEFAULT_KEPT if request is True else int(request)
+    debug.log = deque(kept, maxlen=keep) if keep else None
+    return True, None
+
+
+def _trace(debug: Debug, request: Any) -> tuple[bool, Any]:
+    debug.trace = request
+    return True, None
+
+
+def _log_to_file(debug: Debug, request: Any) -> tuple[bool, Any]:
+    try:
+        debug.to_file(request or None)
+    except (OSError, ValueError) as error:  # ValueError: no file can have that name
+        return False, ("open_file", str(error))
+    return True, None
+
+
+def _install(debug: Debug, request: Any) -> tuple[bool, Any]:
+    debug.install(*request)
+    return True, None
+
+
+def _remove(debug: Debug, request: Any) -> tuple[bool, Any]:
+    debug.remove(request)
+    return True, None
+
+
+def _no_debug(debug: Debug, _: Any) -> tuple[bool, Any]:
+    debug.counts = debug.log = None
+    debug.trace = False
+    debug.functions = []
+    debug.to_file(None)
+    return True, None
+
+
+def _any(_: object) -> bool:
+    return True
+
+
+# The check of each request's argument, and its handler.
+_DEBUGGING: dict[str, tuple[Callable[[object], bool], Callable[[Debug, Any], tuple[bool, Any]]]] = {
+    "statistics": (lambda flag: flag == WITH_TIMES or is_statistics(flag), _statistics),
+    "log": (is_log, _log),
+    "trace": (lambda flag: isinstance(flag, bool), _trace),
+    "log_to_file": (is_path, _log_to_file),
+    "install": (is_debug_function, _install),
+    "remove": (_any, _remove),
+    "no_debug": (_any, _no_debug),
+}

@@ -1,0 +1,403 @@
+"""The exchange of membership between connected nodes, which completes the mesh.
+
+| frame | holds                     | sent when                         | the receiver             |
+|-------|---------------------------|-----------------------------------|--------------------------|
+| M     | the connected nodes       | a session begins, and every 30 s  | connects to missing ones |
+| V     | the reachable nodes       | they change; empty when it drains | checks for overlapping   |
+|       |                           | or is a script                    | partitions               |
+| Q, W  | question and answer       | ``node.view`` is called           | gathers them: ``Views``  |
+| K, Y  | a public key              | an unknown node wants to connect  | confirms it; admits it   |
+
+If every node sent these lists to every peer, the traffic would grow with the cube of the cluster's
+size. So a peer gets a digest instead: N for an M, and S for a V. A list follows only if the two
+nodes differ (``_machines/digests.py``).
+
+All but Q, W, K and Y are sent only on visible connections, and name only visible nodes.
+Everything runs on the I/O thread.
+"""
+
+import itertools
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from otpy._distribution import handshake
+from otpy._distribution._machines.digests import Digests, Report, digest_of
+from otpy._distribution._machines.overlapping_partitions import OverlappingPartitions, Reconnect
+from otpy._distribution.connection import Connection
+from otpy._distribution.transport import Transport
+from otpy._runtime._role import Role
+from otpy._runtime.logger import logger
+from otpy._runtime.problems import Problem
+from otpy._runtime.view import Answers, NodeView
+from otpy.terms.pid import Creation
+
+if TYPE_CHECKING:
+    from otpy._distribution.mesh import Mesh
+
+
+LOG = logger("otpy.mesh")
+GATHER_TIME = 0.05  # seconds in which changes are gathered before a V frame
+QUESTION_INTERVAL = 0.2  # seconds between two rounds of questions for unknown views
+OVERLAPPING = "overlapping_partitions"  # the reason with which such a session is ended
+
+
+class Membership:
+    """The membership exchange of one node.
+
+    ``settle`` is in seconds; with None overlapping partitions are not prevented.
+    """
+
+    def __init__(self, mesh: "Mesh", settle: float | None) -> None:
+        self.mesh = mesh
+        self.node = mesh.node
+        self.wire = mesh.wire
+        self.connected = mesh.connected
+        self.settle = settle
+        self.overlaps = OverlappingPartitions(settle or 0.0)
+        self.views = Views(mesh.wire, mesh.connected, mesh.hidden)
+        self.digests = Digests()
+        self.announced: list[str] | None = None  # the reachable nodes, as the peers know them
+        self.reported: dict[str, bytes] = {}  # the last V or S frame in each peer's session
+        self.early: dict[str, list[tuple[bytes, bytes]]] = {}  # frames that wait for a session
+        self.report_due = self.questions_due = False
+        self.leaving = False
+        self.was_script = False  # whether this node counted as a script in its latest report
+
+    def start(self) -> None:
+        """Begin to send M frames, and to check for overlapping partitions."""
+        self._send_members_to_all()
+        if self.settle is not None:
+            self._check_overlaps(self.settle / 5)
+
+    def leave(self) -> None:
+        """Notify all peers that the node drains, so they ignore its missing connections."""
+        self.leaving = True
+        self.changed()
+
+    def is_excluded(self, name: str) -> bool:
+        """Return whether this node stays disconnected from another one on purpose."""
+        return name in self.overlaps.excluded
+
+    # Sessions.
+
+    def came_up(self, connection: Connection, incarnation: Creation) -> None:
+        """Handle the beginning of a session, before ``connected`` contains the connection.
+
+        Both nodes know by now whether the connection is hidden.
+        """
+        if not connection.hidden:
+            connection.control(handshake.known(self._known(connection)))
+            self._rejoin(self.overlaps.up(incarnation))
+        for kind, data in self.early.pop(connection.name, ()):
+            self._handle(connection, kind, data)
+
+    def link_closed(self, connection: Connection) -> None:
+        """Handle the end of a session, or of an attempt at one."""
+        self.early.pop(connection.name, None)
+
+    def went_down(self, connection: Connection) -> None:
+        """Handle the end of a session."""
+        self.views.went_down(connection)
+        self.digests.forget(connection.name)
+        self.reported.pop(connection.name, None)
+        self._rejoin(self.overlaps.down(connection.name))
+
+    def on_frame(self, connection: Connection, kind: bytes, data: bytes) -> None:
+        """Handle a frame of the table above, without its first byte. Ignore any other ``kind``.
+
+        An unreadable frame is logged.
+        """
+        if kind in (b"N", b"S", b"V") and connection.name not in self.connected:
+            # The session has begun for the peer a moment earlier than for this node.
+            self.early.setdefault(connection.name, []).append((kind, data))
+        else:
+            self._handle(connection, kind, data)
+
+    def _handle(self, connection: Connection, kind: bytes, data: bytes) -> None:
+        wrong: str | None = None
+        if kind == b"M":
+            wrong = self._on_members(data)
+        elif kind == b"V":
+            wrong = self._on_reachable(connection, data)
+        elif kind == b"N":
+            wrong = self._on_known(connection, data)
+        elif kind == b"S":
+            wrong = self._on_summary(connection, data)
+        elif kind == b"L":
+            connection.control(handshake.reachable(self.announced))
+        elif kind == b"Q":
+            wrong = self.views.on_question(connection, data)
+        elif kind == b"W":
+            wrong = self.views.on_answer(connection, data)
+        elif kind in (b"K", b"Y"):
+            self._on_key(connection, kind, data)
+        if wrong is not None:
+            LOG.warning("%s sent no proper frame %r: %s", connection.name, kind, wrong)
+
+    # Other nodes.
+
+    def ask_about(self, key: str) -> None:
+        """Ask all peers whether they admit the node with this public key."""
+        for connection in self.connected.values():
+            connection.control(b"K" + bytes.fromhex(key))
+
+    def _on_key(self, connection: Connection, kind: bytes, key: bytes) -> None:
+        listing = self.mesh.listing
+        if listing is None:
+            return
+        if kind == b"Y":
+            listing.on_vouched(key.hex())
+        elif listing.admits(key.hex()):
+            connection.control(b"Y" + key)
+
+    def _send_members_to_all(self) -> None:
+        self.wire.later(self.mesh.timings.members_interval, self._send_members_to_all)
+        visible = self._visible()
+        frame = handshake.known([self._digest(visible)])
+        for connection in visible:
+            connection.control(frame)
+
+    def _visible(self) -> list[Connection]:
+        return [connection for connection in self.connected.values() if not connection.hidden]
+
+    def _send_members(self, connection: Connection) -> None:
+        others = [
+            (other.name, other.address) for other in self._visible() if other is not connection
+        ]
+        if others:
+            connection.control(handshake.members(others))
+
+    def _known(self, peer: Connection) -> list[int]:
+        """Return the digests of the connected nodes, without and with those being dialed."""
+        connected = [*(one for one in self._visible() if one is not peer), peer]
+        queue, connections = self.mesh.handshakes, self.mesh.connections
+        dialed = [connections[name] for name in queue.under_way | queue.first if name != peer.name]
+        return [self._digest(connected), self._digest([*connected, *dialed])]
+
+    def _digest(self, others: list[Connection]) -> int:
+        me = f"{self.node.name} {self.mesh.address}"
+        return digest_of({me, *(f"{other.name} {other.address}" for other in others)})
+
+    def _on_known(self, connection: Connection, data: bytes) -> str | None:
+        known = handshake.read(data, handshake.Known)
+        if isinstance(known, str):
+            return known
+        if set(known).isdisjoint(self._known(connection)):
+            self._send_members(connection)
+        return None
+
+    def _on_members(self, data: bytes) -> str | None:
+        members = handshake.read(data, handshake.Members)
+        if isinstance(members, str):
+            return members
+        for name, address in members:
+            self.mesh.seek(name, address)
+        self.mesh.handshakes.prefer([name for name, _ in members])
+        return None
+
+    # Overlapping partitions.
+
+    def changed(self) -> None:
+        """Report the reachable nodes soon, because they may have changed."""
+        if self.settle is not None and not self.report_due:
+            self.report_due = True
+            self.wire.later(GATHER_TIME, self._send_reachable)
+
+    def _is_script(self) -> bool:
+        """Return whether the peers should ignore this node's missing connections.
+
+        Without a node table, all nodes of a cluster may have been started with ``start_node``, and
+        they are then equals. So such a node counts as a script only while it is connected to a node
+        that was started as a service.
+        """
+        if self.mesh.serves:
+            return False
+        has_roles = self.mesh.listing is not None or any(
+            handshake.SERVES in peer.understood for peer in self._visible()
+        )
+        return has_roles and not self.node.own(Role).is_service
+
+    def _send_reachable(self) -> None:
+        self.report_due = False
+        reachable = sorted({*self.overlaps.reachable(), *self.mesh.handshakes.postponed})
+        reports = self.digests.announce([self.node.name, *reachable])
+        self.was_script = self._is_script()
+        self.announced = None if self.leaving or self.was_script else reachable
+        frame = handshake.reachable(self.announced)
+        if self.digests.own is not None and self.announced is not None:
+            frame = handshake.summary(self.digests.own)
+        for connection in self._visible():
+            if self.reported.get(connection.name) != frame:
+                self.reported[connection.name] = frame
+                connection.control(frame)
+        self._take(reports)
+
+    def _on_reachable(self, connection: Connection, data: bytes) -> str | None:
+        reported = handshake.read(data, handshake.Reachable) if data else None
+        if isinstance(reported, str):
+            return reported
+        if self.settle is None:
+            return None
+        if reported is None:
+            self.digests.forget(connection.name)
+            self._rejoin(self.overlaps.on_report(connection.name, None), changed=False)
+        else:
+            self._take(self.digests.on_list(connection.name, reported))
+        return None
+
+    def _on_summary(self, connection: Connection, data: bytes) -> str | None:
+        digest = handshake.read(data, int)
+        if isinstance(digest, str):
+            return digest
+        if self.settle is not None:
+            self._take(self.digests.on_digest(connection.name, digest))
+        return None
+
+    def _take(self, reports: list[Report]) -> None:
+        for peer, view in reports:
+            self._rejoin(self.overlaps.on_report(peer, view), changed=False)
+        if self.digests.unknown and not self.questions_due:
+            self.questions_due = True
+            self.wire.later(QUESTION_INTERVAL, self._ask_for_lists)
+
+    def _ask_for_lists(self) -> None:
+        self.questions_due = False
+        for name in self.digests.questions():
+            self.connected[name].control(b"L")
+        self._take([])
+
+    def _rejoin(self, rejoined: list[Reconnect], changed: bool = True) -> None:
+        for rejoin in rejoined:
+            self.mesh.seek(rejoin.peer, None)
+        if changed or rejoined:
+            self.changed()
+
+    def _check_overlaps(self, every: float) -> None:
+        self.wire.later(every, lambda: self._check_overlaps(every))
+        if self.was_script and not self._is_script():
+            self.changed()
+        heard = {
+            connection.name: connection.session.heard
+            for connection in self._visible()
+            # A peer whose latest view is unknown may have repaired its pair.
+            if connection.session and connection.name not in self.digests.unknown
+        }
+        overlaps = self.overlaps
+        voters = self.node.connections.raft_voters() if overlaps.broken or overlaps.excluded else []
+        self._rejoin(overlaps.readmit(voters), changed=False)
+        parted = overlaps.check(self.node.clock.now(), heard, voters)
+        self._report_spared()
+        for part in parted:
+            self.node.events.emit("overlapping_partitions", peer=part.peer, unseen=part.unseen)
+            LOG.warning(
+                "%s: session with %s ended and not reopened, to prevent overlapping partitions: "
+                "it and %s do not see each other",
+                self.node.name,
+                part.peer,
+                part.unseen,
+            )
+            self.connected[part.peer].end(OVERLAPPING)
+
+    def _report_spared(self) -> None:
+        problem = Problem(self.node, LOG, "overlapping_partition", "mesh", outlives=True)
+        if not self.overlaps.spared:
+            problem.clear("no session is kept in an overlapping partition any more")
+            return
+        first, second = self.overlaps.spared[0]
+        problem.report(
+            f"{first} and {second} do not see each other. {self.node.name} stays connected to "
+            "both, because Raft needs them for its majority. Until the network is repaired, the "
+            "nodes may disagree about global names and locks"
+        )
+
+
+# Asking the connected nodes for their connections.
+#
+# Their I/O threads answer, so the answer arrives even if other threads of the node are blocked.
+
+Done = Callable[[Answers], None]
+
+
+class PendingView(msgspec.Struct):
+    """A question: the nodes that have not answered, the callback, and the answers so far."""
+
+    missing: dict[str, None]
+    done: Done
+    answers: Answers = msgspec.field(default_factory=dict[str, NodeView | None])
+
+
+class Views:
+    """The questions and answers of a node. All methods but ``ask`` run on the I/O thread."""
+
+    def __init__(self, wire: Transport, connected: Mapping[str, Connection], hidden: bool) -> None:
+        self.wire = wire
+        self.connected = connected
+        self.hidden = hidden
+        self.asked: dict[int, PendingView] = {}
+        self.numbers = itertools.count(1)
+
+    def here(self) -> NodeView:
+        """The connections of this node."""
+        seen = sorted(self.connected.items())
+        return NodeView(
+            self.hidden,
+            [name for name, connection in seen if not connection.hidden],
+            [name for name, connection in seen if connection.hidden],
+        )
+
+    def ask(self, name: str, seconds: float, done: Done) -> None:
+        """Ask every connected node, and call ``done`` with the answers by node name.
+
+        The answer is None for a node that does not answer within ``seconds``. ``name`` is the name
+        of this node, whose own answer is included.
+        """
+
+        def begin() -> None:
+            number = next(self.numbers)
+            asked = self.asked[number] = PendingView(dict.fromkeys(self.connected), done)
+            asked.answers[name] = self.here()
+            for connection in self.connected.values():
+                connection.control(handshake.question(number))
+            self.wire.later(seconds, lambda: self._finish(number))
+            self._finish_if_answered(number)
+
+        self.wire.soon(begin)
+
+    def on_question(self, connection: Connection, data: bytes) -> str | None:
+        """Answer a Q frame. Return the reason if it cannot be read, else None."""
+        number = handshake.read(data, int)
+        if isinstance(number, str):
+            return number
+        connection.control(handshake.answer(number, self.here()))
+        return None
+
+    def on_answer(self, connection: Connection, data: bytes) -> str | None:
+        """Store the answer in a W frame. Return the reason if it cannot be read, else None."""
+        heard = handshake.read(data, handshake.Answer)
+        if isinstance(heard, str):
+            return heard
+        asked = self.asked.get(heard.number)
+        if asked is not None and connection.name in asked.missing:
+            del asked.missing[connection.name]
+            asked.answers[connection.name] = NodeView(heard.hidden, heard.visible, heard.concealed)
+            self._finish_if_answered(heard.number)
+        return None
+
+    def went_down(self, connection: Connection) -> None:
+        """Stop waiting for the answers of a peer, because its session has ended."""
+        for number, asked in list(self.asked.items()):
+            if connection.name in asked.missing:
+                del asked.missing[connection.name]
+                asked.answers[connection.name] = None
+                self._finish_if_answered(number)
+
+    def _finish_if_answered(self, number: int) -> None:
+        if not self.asked[number].missing:
+            self._finish(number)
+
+    def _finish(self, number: int) -> None:
+        asked = self.asked.pop(number, None)
+        if asked is not None:
+            asked.done({**asked.answers, **dict.fromkeys(asked.missing)})

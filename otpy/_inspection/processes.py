@@ -1,0 +1,157 @@
+"""The processes of a node, sorted, filtered and cut there.
+
+A node may have 100,000. They are read in slices, between which other threads run, and only those
+that are returned are read in full.
+"""
+
+import heapq
+from collections.abc import Callable
+from typing import Any
+
+from otpy import process
+from otpy._behaviours._supervision.children import reports_as
+from otpy._inspection._internal import code_of, is_internal
+from otpy._inspection.finding import is_of_class, number_of
+from otpy._inspection.merging import ASCENDING, busy_rank
+from otpy._inspection.rows import READ_PAUSE, KindOf, in_parts, is_idle, living, restarts, row
+from otpy._runtime._watch.sampling import IDLE, Interval, Sampling
+from otpy._runtime.mailbox import queue_length
+from otpy._runtime.node import Node
+from otpy._runtime.process_state import Process
+from otpy._runtime.reports import class_of, name_of
+from otpy.terms.plain import class_name, name_text
+
+PROCESSES_AT_ONCE = 1_000  # processes that are read in one go, in about a millisecond
+SHOWN_AT_ONCE = 50  # processes of the answer that are described in one go
+SORTS = (
+    *("busy_ratio", "messages_per_second", "queued", "queued_change", "restarts"),
+    *("name", "class", "pid"),
+)
+Key = Callable[[Process], Any]
+
+
+def _keys(node: Node, interval: Interval | None, kind_of: KindOf) -> dict[str, Key]:
+    """Return for each column how to sort by it."""
+    active = interval.active if interval is not None else {}
+    names: dict[int, str] = {}
+
+    def by_class(proc: Process) -> str:
+        kind = kind_of(proc)
+        if id(kind) not in names:  # not the class itself, whose hash may run user code
+            names[id(kind)] = "" if kind is None else class_name(kind)
+        return names[id(kind)]
+
+    def by_busy(proc: Process) -> tuple[float, ...]:
+        activity = active.get(proc.pid, IDLE)
+        return busy_rank(activity.busy, queue_length(proc), activity.handled)
+
+    return {
+        "busy_ratio": by_busy,
+        "messages_per_second": lambda proc: active.get(proc.pid, IDLE).handled,
+        "queued": queue_length,
+        "queued_change": lambda proc: active.get(proc.pid, IDLE).change,
+        "restarts": lambda proc: restarts(node, proc),
+        "name": lambda proc: name_text(name_of(proc)) or "\uffff",
+        "class": by_class,
+        "pid": lambda proc: proc.pid.number,
+    }
+
+
+def _filter(node: Node, text: str, kind_of: KindOf) -> Callable[[Process], bool]:
+    """Return whether a process has the text in its name or class, or as its pid."""
+    text = text.lower()
+    number = int(text) if text.isdecimal() else number_of(node, text)
+    known: dict[int, bool] = {}
+
+    def fits(proc: Process) -> bool:
+        if is_of_class(proc, known, lambda name: text in name.lower()):
+            return True
+        if number is not None and proc.pid.number == number:
+            return True
+        return text in (name_text(name_of(proc)) or "").lower()
+
+    def fits_with_code(proc: Process) -> bool:
+        code = kind_of(proc) if proc.server is None else proc.fn
+        return fits(proc) or (code is not proc.fn and text in class_name(code).lower())
+
+    return fits if kind_of is class_of else fits_with_code
+
+
+def _is_idle_runner(proc: Process, interval: Interval | None) -> bool:
+    """Return whether a process only supervises one child of a horde, and has nothing to do."""
+    # ``trap_exit`` is tested first, because it cheaply rules out most processes.
+    is_runner = proc.trap_exit and reports_as(proc) is not None
+    if not is_runner or not is_idle(proc) or queue_length(proc):
+        return False
+    return interval is None or not interval.active.get(proc.pid, IDLE).handled
+
+
+def processes(
+    node: Node,
+    sort: str = "busy_ratio",
+    most: int | None = 20,
+    match: str = "",
+    rates: bool = True,
+    internal: str | None = None,
+) -> dict[str, Any]:
+    """Return the first ``most`` processes (None: all) that fit ``match``.
+
+    That is a part of the name or class, or the pid. The idle runners of hordes, one for each child,
+    are left out unless ``most`` is None or there is a ``match``.
+
+    ``sort`` is a column of ``SORTS``; processes that are equal there are sorted by their queues.
+    With ``rates`` the node measures what each process does; the first time takes a second.
+
+    The observer passes "hide" or "show" as ``internal``. With "hide", otpy's own processes are left
+    out before the first ``most`` are chosen, and ``hidden`` counts those that would have matched.
+    With either, a process that otpy started to call a user's function has that as its class.
+    """
+    interval = node.own(Sampling).interval(node) if rates else None
+    kind_of = class_of if internal is None else code_of
+    keys = _keys(node, interval, kind_of)
+    key = keys.get(sort, keys["busy_ratio"])
+    greatest = sort not in ASCENDING
+    fits = _filter(node, match, kind_of) if match else None
+    procs = living(node)
+    best: list[Process] = []
+    matching = queued = hidden = 0
+
+    def rank(proc: Process) -> tuple[Any, int, int]:
+        waiting = queue_length(proc)
+        return (key(proc), waiting, -proc.pid.number) if greatest else (key(proc), -waiting, 0)
+
+    choose = heapq.nlargest if greatest else heapq.nsmallest
+    parts: list[list[Process]] = []
+    for part in in_parts(procs, PROCESSES_AT_ONCE):
+        queued += sum(map(queue_length, part))
+        if fits is not None:
+            part = [proc for proc in part if fits(proc)]
+        if internal == "hide":
+            visible = [proc for proc in part if not is_internal(proc) and proc.alive]
+            hidden += len(part) - len(visible)
+            part = visible
+        matching += len(part)
+        if most is None:
+            parts.append(sorted(part, key=rank, reverse=greatest))
+        elif part:
+            if fits is None:
+                part = [x for x in part if not (x.trap_exit and _is_idle_runner(x, interval))]
+            best = choose(most, [*best, *part], key=rank)
+    chosen = best if most is not None else heapq.merge(*parts, key=rank, reverse=greatest)
+    items: list[dict[str, Any]] = []
+    for number, proc in enumerate(chosen, 1):
+        if proc.alive:  # one that has ended meanwhile is a row less
+            items.append(row(node, proc, interval, kind_of))
+        if not number % SHOWN_AT_ONCE:
+            process.sleep(READ_PAUSE)
+    handled = None
+    if interval is not None and interval.seconds > 0:
+        handled = sum(one.handled for one in interval.active.values()) / interval.seconds
+    return {
+        "processes": len(procs),
+        "matching": matching,
+        "queued": queued,
+        "messages_per_second": handled,
+        "items": items,
+        **({"hidden": hidden} if internal == "hide" else {}),
+    }
