@@ -10,15 +10,21 @@ from otpy._distribution.codec.format import MAX_DEPTH
 from otpy._distribution.fragments import MAX_MESSAGE
 from otpy.beam import Beam
 from otpy.beam._machines import etf, frames
-from otpy.cron import arguments, definition, entry, requests, timetable
+from otpy.cron import _arguments as arguments
+from otpy.cron import _definition as definition
+from otpy.cron import _entry as entry
+from otpy.cron import _requests as requests
+from otpy.cron import _timetable as timetable
 from otpy.cron._machines.expressions import LONGEST_EXPRESSION
-from otpy.election import kubernetes, postgres, store
+from otpy.election import _kubernetes as kubernetes
+from otpy.election import _postgres as postgres
+from otpy.election import store
 from otpy.election._spread.bids import PREFIX
 from otpy.horde._key.receipts import MAX_REPLY
 from otpy.horde._storage.batches import MAX_BATCH
 from otpy.horde._storage.table import MAX_STATE
 from otpy.horde._tasks._machines import schedule
-from otpy.observer.application import MAX_BODY_BYTES
+from otpy.observer._application import MAX_BODY_BYTES
 from otpy.pg._server import LONGEST_NAME as LONGEST_GROUP
 from otpy.presence import INT_LIMIT
 from otpy.ra._requests import MAX_COMMAND_BYTES

@@ -1,7 +1,7 @@
 """The connection with one other node.
 
 Each of the two nodes opens a link to the other. The session begins when both nodes have accepted
-the other one's link, and ends with either link: ``_distribution/_machines/session.py`` decides this.
+the other one's link, and ends with either link: ``_machines/session.py`` decides this.
 After each end, and after each failed attempt, the node tries again as long as there is a reason to
 (``Connection._is_sought``). Signals that are sent in the meantime wait for the next session.
 

@@ -142,7 +142,7 @@ def start_mesh(
     overlapping partitions, because it may be disconnected from other nodes by choice.
 
     ``refused`` names nodes that are cut off from the start, as by ``Mesh.cut``. With a ``network``
-    (``distribution.memory``) the node connects only to the nodes of that network, without sockets.
+    (``_distribution.memory``) the node connects only to the nodes of that network, without sockets.
     The network then replaces cookie, directory and discovery.
     ``hidden`` and ``prevent_overlapping_partitions``: see ``start_node``. ``timings`` is for the
     tests of otpy.

@@ -124,7 +124,7 @@ def check_has_cookie(options: MeshOptions) -> None:
 def applied[Options: MeshOptions](
     name: str, options: Options, seconds: float
 ) -> Generator[tuple[str, Options]]:
-    """Yield the node's name and options. This implements ``distribution.start.joining``."""
+    """Yield the node's name and options. This implements ``_distribution.start.joining``."""
     check_setting(options)
     _check_rest(name, options)
     options = replace(options, cookie=options.cookie or cookie_of(os.environ))

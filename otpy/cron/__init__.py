@@ -23,16 +23,16 @@ from otpy._runtime._default import borrowed_node
 from otpy._runtime.framework import JOINED
 from otpy._system.dates import datetime
 from otpy._system.frozen_time import unfrozen
-from otpy.cron import client
+from otpy.cron import _client as client
+from otpy.cron._definition import batches, define
+from otpy.cron._entry import Call, Entry, RunOptions, schedule_text
+from otpy.cron._ledger import SlotRow
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger
-from otpy.cron.definition import batches, define
-from otpy.cron.entry import Call, Entry, RunOptions, schedule_text
-from otpy.cron.ledger import SlotRow
-from otpy.cron.overview import EntryInfo
-from otpy.cron.scheduler import NAME, Cron
+from otpy.cron._overview import EntryInfo
+from otpy.cron._scheduler import NAME, Cron
+from otpy.cron._sqlite import MemoryDatabase as MemoryLedger
 from otpy.cron.slot import Slot, SlotLost
-from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
 from otpy.terms._nesting import check_depth
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word

@@ -3,9 +3,9 @@
 from contextlib import closing
 
 from otpy._runtime.process_state import Process
+from otpy.cron._claims import Claim
+from otpy.cron._database import Database
 from otpy.cron._fence import ENTITLES, mark_of
-from otpy.cron.claims import Claim
-from otpy.cron.database import Database
 from otpy.cron.slot import SlotLost
 from otpy.election._fence import leases
 from otpy.election._fence.guard import SLOT_CONNECTION

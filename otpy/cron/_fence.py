@@ -11,8 +11,8 @@ from typing import ClassVar
 
 from otpy._runtime.logger import logger
 from otpy._stores.postgres import is_lasting, quoted
-from otpy.cron.claims import Claim
-from otpy.cron.database import Transaction
+from otpy.cron._claims import Claim
+from otpy.cron._database import Transaction
 from otpy.election._fence.mark import Mark, lock_key
 from otpy.election._fence.places import RIGHT_TO_END, Place, sql_text
 from otpy.election._fence.sweep import MARKED

@@ -6,8 +6,8 @@ from typing import Any
 
 from otpy._behaviours._bytecode import closure_of
 from otpy._behaviours._methods import MethodCall
+from otpy.cron._callables import Call
 from otpy.cron._machines.slots import Function
-from otpy.cron.callables import Call
 from otpy.terms.plain import class_name
 from otpy.terms.values import is_tuple, type_of
 

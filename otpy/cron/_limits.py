@@ -10,9 +10,9 @@ from dataclasses import replace
 
 from otpy._runtime._current import current
 from otpy._system.thread_locks import RLock
+from otpy.cron._entry import Entry
 from otpy.cron._functions import function_of
 from otpy.cron._machines.slots import Function, Limit, Terms
-from otpy.cron.entry import Entry
 
 QUEUE_LIMIT = 100  # for a queue that is not listed
 # A job often holds a database connection, and PostgreSQL allows 100 for all nodes together.

@@ -26,13 +26,13 @@ from dataclasses import replace
 
 from otpy._runtime.logger import logger
 from otpy._system import clocks
+from otpy.cron._database import Database, LedgerMoved, Transaction, insert_all, storable
+from otpy.cron._default_ledger import DefaultDatabase
+from otpy.cron._definition import Definition
+from otpy.cron._ledger import EntryRow, Ledger, Turn
 from otpy.cron._migrations import ADDED_TABLES, DEFINITIONS
+from otpy.cron._stored import COUNTER, StoredRow, StoredTable
 from otpy.cron._tables import MOVED, SECONDS, TABLES, Row
-from otpy.cron.database import Database, LedgerMoved, Transaction, insert_all, storable
-from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.definition import Definition
-from otpy.cron.ledger import EntryRow, Ledger, Turn
-from otpy.cron.stored import COUNTER, StoredRow, StoredTable
 from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")

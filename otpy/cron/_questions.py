@@ -11,14 +11,14 @@ from otpy._inspection.names import item
 from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._system.dates import datetime
-from otpy.cron.ledger import SlotRow
-from otpy.cron.overview import EntryInfo, arguments_text, seconds_of
+from otpy.cron._ledger import SlotRow
+from otpy.cron._overview import EntryInfo, arguments_text, seconds_of
 from otpy.terms.errors import CallExit, OtpyError, StoreError
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import redacted
 
 if TYPE_CHECKING:
-    from otpy.cron.scheduler import Scheduler
+    from otpy.cron._scheduler import Scheduler
 
 LOG = logger("otpy.cron")
 Data = dict[str, Any]

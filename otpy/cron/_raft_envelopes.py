@@ -10,7 +10,7 @@ from itertools import count
 
 from otpy.cron._machines.raft_ledger import Changes, Key
 from otpy.cron._migrations import ADDED_TABLES
-from otpy.cron.row_copy import KEYS
+from otpy.cron._row_copy import KEYS
 
 IGNORED_TABLE, FORMAT = "changed", "otpy cron row 1"
 

@@ -5,7 +5,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from otpy.cron import row_copy
+from otpy.cron import _row_copy as row_copy
 from otpy.cron._redis_scripts import FETCH, KEYS, PAGE_ROWS
 from otpy.cron._tables import ENDED as ENDED_RANGE
 from otpy.cron._tables import SECONDS, STORED, Row

@@ -10,8 +10,8 @@ import re
 from typing import Any
 
 from otpy._stores.address import is_function, plain_url, sqlite_path, unquoted
-from otpy.cron.database import Database
-from otpy.cron.sqlite import MemoryDatabase
+from otpy.cron._database import Database
+from otpy.cron._sqlite import MemoryDatabase
 
 # The start of a URL, of which only the kind of database counts, and not the driver or the login.
 LOGIN = re.compile(r"(?i)^(postgres|mysql|redis)[\w+]*://([^/?]*@)?")

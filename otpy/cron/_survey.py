@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from otpy.cron._database import select_all
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import Terms, own_key, split_key
 from otpy.cron._tables import REPLACED, Row
-from otpy.cron.database import select_all
 
 if TYPE_CHECKING:
-    from otpy.cron.ledger import Turn
+    from otpy.cron._ledger import Turn
 
 # Adds the terms of stored entries among the names, or with True renews them, in a transaction.
 Load = Callable[["Turn", Iterable[str], bool], None]

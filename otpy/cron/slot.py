@@ -10,8 +10,8 @@ from otpy._runtime._current import current_or_none
 from otpy._runtime.framework import JOINED
 from otpy._system import clocks
 from otpy._system.dates import datetime
+from otpy.cron._ledger import Claim, End, Ledger, Turn
 from otpy.cron._sqlite_lock import is_locked_out
-from otpy.cron.ledger import Claim, End, Ledger, Turn
 from otpy.election._fence.guard import SLOT_CONNECTION
 from otpy.terms.errors import BadArgument, LeaseLost, StoreError, StoreRefused
 

@@ -14,9 +14,9 @@ from django.core.exceptions import ImproperlyConfigured
 from otpy._behaviours._ticker import missing_tick
 from otpy._cluster.options import INTERNAL, NAMES
 from otpy._runtime.signatures import signature
-from otpy.cron.options import check_options, read_entries
-from otpy.cron.trees import classes_in, crons_in
-from otpy.cron.urls import ledger_of
+from otpy.cron._options import check_options, read_entries
+from otpy.cron._trees import classes_in, crons_in
+from otpy.cron._urls import ledger_of
 from otpy.django._settings import read_settings
 from otpy.gen_server import GenServer
 from otpy.terms.secrets import redacted

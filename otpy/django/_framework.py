@@ -11,10 +11,10 @@ from django.db.backends.signals import connection_created
 
 from otpy._runtime.logger import logger
 from otpy._stores.address import plain_url
-from otpy.cron.database import Database
-from otpy.cron.redis import RedisDatabase
-from otpy.cron.scheduler import NAME
-from otpy.cron.trees import crons_in
+from otpy.cron._database import Database
+from otpy.cron._redis import RedisDatabase
+from otpy.cron._scheduler import NAME
+from otpy.cron._trees import crons_in
 from otpy.django._caches import check_not_a_cache
 from otpy.django._databases import address_of
 from otpy.django._ledger import DatabaseLedger, StandInLedger

@@ -11,14 +11,15 @@ from django.db import transaction
 from otpy._runtime.logger import logger
 from otpy._stores.tables import TABLES
 from otpy._system.dates import datetime
-from otpy.cron import mysql, postgres
+from otpy.cron import _mysql as mysql
+from otpy.cron import _postgres as postgres
+from otpy.cron._database import Database, Transaction
+from otpy.cron._mysql_dialect import translated
+from otpy.cron._redis import RedisDatabase
+from otpy.cron._row_copy import no_tables_of_jobs
+from otpy.cron._sqlite import MemoryDatabase, SqliteDatabase
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron._tables import Row
-from otpy.cron.database import Database, Transaction
-from otpy.cron.mysql_dialect import translated
-from otpy.cron.redis import RedisDatabase
-from otpy.cron.row_copy import no_tables_of_jobs
-from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing

@@ -14,7 +14,7 @@ from django import db
 from django.apps import apps
 from django.db.backends.signals import connection_created
 
-from otpy.cron.sqlite import MemoryDatabase
+from otpy.cron._sqlite import MemoryDatabase
 
 # Relies on internals of Django: ``atomic_blocks`` and ``_from_testcase``. If these change,
 # production is not affected, but cron's entries and the states of durable servers silently outlast

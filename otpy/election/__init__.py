@@ -189,19 +189,19 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from otpy._system.frozen_time import dir_hidden_from_freezes
+from otpy.election._behaviour import Election, Leader, call, leader, lease, resign
+from otpy.election._consul import Consul
 from otpy.election._elector import LeaderChanged
+from otpy.election._etcd import Etcd
 from otpy.election._fence.api import fence
 from otpy.election._in_database import in_database
+from otpy.election._kubernetes import KubernetesLease
+from otpy.election._memory import Memory, MemoryServer
+from otpy.election._mysql import MySQL
+from otpy.election._names import Pg
 from otpy.election._once import once
-from otpy.election.behaviour import Election, Leader, call, leader, lease, resign
-from otpy.election.consul import Consul
-from otpy.election.etcd import Etcd
-from otpy.election.kubernetes import KubernetesLease
-from otpy.election.memory import Memory, MemoryServer
-from otpy.election.mysql import MySQL
-from otpy.election.names import Pg
-from otpy.election.postgres import Postgres
-from otpy.election.redis import Redis
+from otpy.election._postgres import Postgres
+from otpy.election._redis import Redis
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.terms.errors import LeaseLost

@@ -25,10 +25,10 @@ from otpy._runtime._role import Role
 from otpy._runtime.counts import Dropped
 from otpy._runtime.process_state import From, behaviour_of
 from otpy._runtime.traces import TRACING
+from otpy.election._behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election._elector import LostTerm, Options
 from otpy.election._messages import Resign
 from otpy.election._reports import LOG
-from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.terms.errors import BadArgument, BadChildSpec

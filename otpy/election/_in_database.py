@@ -17,7 +17,8 @@ from otpy._stores.databases import database_at
 from otpy._stores.mysql_driver import primary_of
 from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
-from otpy.election import mysql, postgres
+from otpy.election import _mysql as mysql
+from otpy.election import _postgres as postgres
 from otpy.election._lock import WithLock
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election._shared.client import running_pool

@@ -16,13 +16,13 @@ from otpy._runtime.arguments import check_function
 from otpy._runtime.problems import Problem
 from otpy._runtime.process_state import behaviour_of
 from otpy._runtime.reports import exact_name, function_name
+from otpy.election._behaviour import Election, store_election
 from otpy.election._child import ChildCandidate, check_election
 from otpy.election._lock import LockKeeper, MayBegin, MustNotBegin, MustWait, WithLock, has_code
 from otpy.election._messages import Resign
+from otpy.election._names import GlobalElection
 from otpy.election._reports import LOG
 from otpy.election._requests import look_up
-from otpy.election.behaviour import Election, store_election
-from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.terms.errors import StartError

@@ -6,8 +6,8 @@ from typing import Any
 
 from otpy._runtime._current import current_or_none
 from otpy._runtime.framework import JOINED
+from otpy.election._memory import Key, Memory, MemoryServer, MemoryStore
 from otpy.election._rows import Row, RowStore
-from otpy.election.memory import Key, Memory, MemoryServer, MemoryStore
 from otpy.election.store import Acquired, Now, StoreElection, Taken
 
 _SERVER_OF_TESTS = MemoryServer()  # all nodes share this server, as they share the test database

@@ -35,8 +35,8 @@ On the page of tasks, click a count to list its tasks. With the action "tasks", 
 discard a single task, the tasks that you select, or all failed tasks of a function.
 """
 
-from otpy.observer.application import Access as Access
-from otpy.observer.application import app as app
+from otpy.observer._application import Access as Access
+from otpy.observer._application import app as app
 
 __all__ = ["Access", "app"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from otpy._inspection.cluster import Answer
-from otpy.observer.poller import ClusterPoller
+from otpy.observer._poller import ClusterPoller
 
 SILENT = "silent"
 # A node knows these questions only if it runs cron, or a horde with a store.

@@ -13,10 +13,10 @@ from typing import Any
 
 from otpy._inspection._key_labels import key_from
 from otpy._inspection._stored import merged_stored
+from otpy.observer._event_texts import describe_event
 from otpy.observer._poll import Poll
-from otpy.observer.event_texts import describe_event
-from otpy.observer.texts import node_of, short_node
-from otpy.observer.threads import begin
+from otpy.observer._texts import node_of, short_node
+from otpy.observer._threads import begin
 
 Data = dict[str, Any]
 STATE = ("status", "state", "state_error", "dictionary", "log")  # what a process itself reports

@@ -14,8 +14,8 @@ from otpy._inspection._saved_tasks import (
     hordes_in,
 )
 from otpy.observer._poll import Poll
-from otpy.observer.poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller
-from otpy.observer.threads import begin
+from otpy.observer._poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller
+from otpy.observer._threads import begin
 
 Data = dict[str, Any]
 MAX_LISTED = 100  # the maximum number of tasks that the page lists

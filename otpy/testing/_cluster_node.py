@@ -34,10 +34,10 @@ from otpy.terms.errors import CallExit, NotSendable, ProcessExit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
+from otpy.testing._assertions import eventually
 from otpy.testing._channel import Channel
 from otpy.testing._coverage import is_measured, save_coverage
 from otpy.testing._node_options import unpacked
-from otpy.testing.assertions import eventually
 
 FORMAT = "%(asctime)s.%(msecs)03d [%(levelname)s] %(name)s: %(message)s"
 REFUSAL_TIMEOUT = 5.0  # seconds for the sessions with refused nodes to end

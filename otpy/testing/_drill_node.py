@@ -18,7 +18,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 from otpy.testing._cluster_node import start_tree
 from otpy.testing._coverage import save_coverage
-from otpy.testing.records import record
+from otpy.testing._records import record
 
 LOG = logging.getLogger("otpy.drill")
 LOGGED = "logged warning"  # the kind of the records of warnings and errors

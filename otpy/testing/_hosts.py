@@ -28,9 +28,10 @@ from otpy._system.networks import HAS_MANY_LOOPBACKS
 from otpy.erpc import Outcome
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.testing import _drill_node, records
+from otpy.testing import _drill_node
+from otpy.testing import _records as records
+from otpy.testing._cluster import CLUSTER_TIMEOUT, Cluster
 from otpy.testing._cluster_process import ClusterFailed, Program, named, save_coverage_of
-from otpy.testing.cluster import CLUSTER_TIMEOUT, Cluster
 
 Target = Callable[..., Any] | str
 Named = tuple[str, str | None, str]  # a module, its file, and ``module:name``

@@ -1,6 +1,6 @@
 """Keeps the nodes of a test run from finding those that its user is running.
 
-``_distribution/directory.py`` reads the variable, so this covers the programs that tests start, too.
+``_distribution/directory.py`` reads the variable, so it also applies to the tests' programs.
 """
 
 import os

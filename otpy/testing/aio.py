@@ -15,7 +15,7 @@ from otpy._system import clocks
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds
-from otpy.testing.assertions import (
+from otpy.testing._assertions import (
     CONFIGURED,
     TIMEOUTS,
     Catching,

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Any, Literal
 
 from otpy.terms.values import Seconds, in_seconds
-from otpy.testing.records import Key, Record, key_of
+from otpy.testing._records import Key, Record, key_of
 
 SHOWN_ITEMS = 5  # items of a list in a message
 SHOWN_NOTICES = 20  # different lines of the log and of ``otpy ls`` in a message

@@ -18,21 +18,21 @@ from otpy import ra
 from otpy._runtime.framework import JOINED
 from otpy._system.dates import datetime
 from otpy.application import Application
+from otpy.cron._client import Connection
+from otpy.cron._default_ledger import DefaultDatabase
+from otpy.cron._entry import Planned, doubts_about, read_schedule
+from otpy.cron._ledger import Database, Due, Ledger, SlotRow, slot_id
 from otpy.cron._machines.expressions import REBOOT, BadExpression
 from otpy.cron._machines.intervals import Interval, read_times
-from otpy.cron.client import Connection
-from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.entry import Planned, doubts_about, read_schedule
-from otpy.cron.ledger import Database, Due, Ledger, SlotRow, slot_id
-from otpy.cron.options import read_entries
-from otpy.cron.overview import UNHEALTHY, EntryInfo, arguments_text, described, seconds_of
-from otpy.cron.raft import RaftDatabase
-from otpy.cron.requests import Requests
-from otpy.cron.scheduler import CronOptions
-from otpy.cron.timetable import missed_slots, next_runs
-from otpy.cron.trees import crons_in
-from otpy.cron.urls import ledger_of
-from otpy.cron.zones import read_zone
+from otpy.cron._options import read_entries
+from otpy.cron._overview import UNHEALTHY, EntryInfo, arguments_text, described, seconds_of
+from otpy.cron._raft import RaftDatabase
+from otpy.cron._requests import Requests
+from otpy.cron._scheduler import CronOptions
+from otpy.cron._timetable import missed_slots, next_runs
+from otpy.cron._trees import crons_in
+from otpy.cron._urls import ledger_of
+from otpy.cron._zones import read_zone
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.names import At
 from otpy.terms.secrets import redacted

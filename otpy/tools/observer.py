@@ -75,7 +75,7 @@ def run_command(options: argparse.Namespace) -> int:
     """Serve until Ctrl-C; return the exit code."""
     if find_spec("starlette") is None or find_spec("uvicorn") is None:
         return _complain(INSTALL, MISUSED)
-    from otpy.observer.serving import Place, serve
+    from otpy.observer._serving import Place, serve
 
     place = Place(
         host=options.host,

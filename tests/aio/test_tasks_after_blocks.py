@@ -26,7 +26,7 @@ from otpy import (
 )
 from otpy._runtime._current import current
 from otpy._runtime.tasks import TaskProcess
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import Simulation, assert_receive, eventually
 from tests.helpers.logs import warnings_in
 

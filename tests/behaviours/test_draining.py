@@ -20,9 +20,9 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import Simulation
-from otpy.testing.case import Case
+from otpy.testing._case import Case
 from tests.behaviours.trees import dynamic, elected, in_horde, static
 from tests.helpers.logs import warnings_in
 from tests.horde.stops import with_deadline

@@ -29,7 +29,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import Simulation, eventually
 from tests.behaviours.trees import as_key, dynamic, elected, in_horde, static
 from tests.helpers.logs import warnings_in

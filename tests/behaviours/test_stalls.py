@@ -366,7 +366,7 @@ def test_a_leader_that_hangs_loses_its_term_and_shows_as_a_second_holder(electio
     assert first not in ticks[-10:]
     rows = answers(sim)
     assert {one["kind"] for one in warnings_of(rows)} >= {"two_holders", "callback_stalled"}
-    list_problems = pytest.importorskip("otpy.observer.problems").list_problems
+    list_problems = pytest.importorskip("otpy.observer._problems").list_problems
     assert any("has 2 holders" in one["text"] for one in list_problems(rows, [], [], 0))
     sim.let_pass(10)
     assert is_alive(sim, first)

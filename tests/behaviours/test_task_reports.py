@@ -21,7 +21,7 @@ from otpy import (
 )
 from otpy._runtime.limits import described
 from otpy._runtime.logger import LOG_THREAD
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import eventually
 from tests.helpers import programs
 from tests.helpers.logs import warnings_in

@@ -26,7 +26,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import assert_receive, refute_received
 
 pytestmark = pytest.mark.usefixtures("node")

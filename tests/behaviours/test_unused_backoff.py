@@ -18,7 +18,7 @@ from otpy import (
     task,
     task_supervisor,
 )
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.supervisor import child_spec
 from otpy.testing import Simulation
 from tests.helpers.logs import warnings_in

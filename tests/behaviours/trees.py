@@ -1,7 +1,7 @@
 """Functions that each start a child under another kind of supervisor, and return the tree."""
 
 from otpy import DynamicSupervisor, dynamic_supervisor, horde, process, supervisor
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 
 
 def static(child):

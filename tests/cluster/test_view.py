@@ -11,7 +11,7 @@ from otpy._distribution import handshake
 from otpy._runtime.view import NodeView, View, put_together
 from otpy._simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
-from otpy.testing.cluster import Cluster as Programs
+from otpy.testing._cluster import Cluster as Programs
 from tests.helpers.nodes import Cluster, cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")

@@ -7,7 +7,7 @@ import pytest
 
 from otpy import process
 from otpy.cron import MemoryLedger
-from otpy.cron.sqlite import SqliteTransaction
+from otpy.cron._sqlite import SqliteTransaction
 from otpy.terms.errors import StoreError
 
 ROUND_TRIP = 0.02

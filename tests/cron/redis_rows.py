@@ -3,9 +3,9 @@
 import json
 import time
 
-from otpy.cron.claims import slot_id
-from otpy.cron.database import chunks, instant, span
-from otpy.cron.definition import Definition
+from otpy.cron._claims import slot_id
+from otpy.cron._database import chunks, instant, span
+from otpy.cron._definition import Definition
 
 ROWS, ORDER, GONE, STATE = (f"otpy:{{cron}}:{one}" for one in ("rows", "order", "gone", "state"))
 WRITE = """

@@ -6,7 +6,7 @@ import pytest
 
 from otpy import cron, process
 from otpy.cron import Cron
-from otpy.cron.urls import open_database
+from otpy.cron._urls import open_database
 from otpy.testing import assert_receive, eventually
 
 RARELY = "0 0 29 2 *"

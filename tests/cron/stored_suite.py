@@ -8,7 +8,7 @@ import pytest
 
 from otpy import StoreError, aio, cron, gen_server, process
 from otpy.cron import Cron
-from otpy.cron.ledger import Ledger
+from otpy.cron._ledger import Ledger
 from otpy.terms.errors import StartError, StoreRefused
 from otpy.testing import assert_receive, eventually
 from otpy.tools.cli import main

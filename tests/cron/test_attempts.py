@@ -6,7 +6,7 @@ import pytest
 
 from otpy import process
 from otpy._behaviours.results import IGNORE
-from otpy.cron import jobs
+from otpy.cron import _jobs as jobs
 from otpy.terms.errors import StartError
 from tests.cron.running import RARELY
 from tests.cron.virtual import DAY, HOUR, Ran, World

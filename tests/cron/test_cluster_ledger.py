@@ -24,9 +24,9 @@ from otpy import (
     start_node,
     supervisor,
 )
-from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.options import read_entries
-from otpy.cron.urls import ledger_of, open_database
+from otpy.cron._default_ledger import DefaultDatabase
+from otpy.cron._options import read_entries
+from otpy.cron._urls import ledger_of, open_database
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.pid import Pid
 from otpy.testing import assert_receive, eventually

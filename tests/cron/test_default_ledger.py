@@ -15,7 +15,7 @@ import pytest
 
 from otpy import StartError, cron
 from otpy.cron import Cron
-from otpy.cron.default_ledger import DefaultDatabase, application_folder
+from otpy.cron._default_ledger import DefaultDatabase, application_folder
 from otpy.terms.errors import StoreRefused
 from otpy.testing import eventually
 from tests.helpers import programs
@@ -135,7 +135,7 @@ def test_the_command_finds_the_ledger_of_a_script(tmp_path):
     ("way", "name"), [(["-m", "shop.app"], "shop.app:job"), (["shop/app.py"], "app:job")]
 )
 def test_a_job_of_the_main_program_is_named_as_others_import_it(tmp_path, way, name):
-    text = "import json\nfrom otpy.cron.entry import read_crontab\ndef job(): pass\n"
+    text = "import json\nfrom otpy.cron._entry import read_crontab\ndef job(): pass\n"
     folder(tmp_path / "shop", app=text + "print(json.dumps([*read_crontab([('* * * * *', job)])]))")
     done = subprocess.run([sys.executable, *way], cwd=tmp_path, stdout=subprocess.PIPE, check=True)
     assert json.loads(done.stdout) == [name]

@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import formerly
-from otpy.cron.entry import Entry, job_name, read_jobs
+from otpy.cron._entry import Entry, job_name, read_jobs
 from tests.cron.virtual import DAY, HOUR, MINUTE, Ran, World
 
 SLOW = {"poll": 10 * MINUTE, "claim_time": HOUR}

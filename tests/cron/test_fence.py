@@ -10,9 +10,9 @@ from sqlalchemy import text
 
 from otpy import Cron, OtpyError, ProcessExit, cron, process, self_pid, supervisor, task
 from otpy._runtime._current import current
+from otpy.cron._claims import Claim
 from otpy.cron._fence import mark_of, sweep
-from otpy.cron.claims import Claim
-from otpy.cron.postgres import PostgresDatabase
+from otpy.cron._postgres import PostgresDatabase
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Shop, write
 from tests.helpers.servers.postgres import Server

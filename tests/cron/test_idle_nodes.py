@@ -5,8 +5,8 @@ from collections import Counter
 import pytest
 
 from otpy import StoreError
-from otpy.cron.ledger import Ledger
-from otpy.cron.roster import FIRST_NODES
+from otpy.cron._ledger import Ledger
+from otpy.cron._roster import FIRST_NODES
 from tests.cron.running import RARELY
 from tests.cron.virtual import DAY, HOUR, Ran, World
 

@@ -9,9 +9,9 @@ import pytest
 
 from otpy import BadArgument, cron
 from otpy.cron import Cron, MemoryLedger
-from otpy.cron.definition import define
-from otpy.cron.entry import read_crontab
-from otpy.cron.urls import open_database
+from otpy.cron._definition import define
+from otpy.cron._entry import read_crontab
+from otpy.cron._urls import open_database
 from otpy.testing import eventually
 
 pytestmark = pytest.mark.usefixtures("node")

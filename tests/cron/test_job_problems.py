@@ -6,8 +6,8 @@ import pytest
 
 from otpy import Node, cron, process, supervisor
 from otpy.cron import Cron
-from otpy.cron.ledger import Due, Ledger, instant
-from otpy.cron.urls import open_database
+from otpy.cron._ledger import Due, Ledger, instant
+from otpy.cron._urls import open_database
 from otpy.testing import eventually
 from tests.cron.virtual import HOUR, MINUTE, Ran, World
 

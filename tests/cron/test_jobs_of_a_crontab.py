@@ -4,7 +4,7 @@ import functools
 
 import pytest
 
-from otpy.cron.callables import takes_slot
+from otpy.cron._callables import takes_slot
 
 
 class Jobs:

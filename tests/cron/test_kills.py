@@ -13,8 +13,8 @@ from datetime import timedelta
 
 import pytest
 
-from otpy.cron.ledger import Ledger
-from otpy.cron.urls import open_database
+from otpy.cron._ledger import Ledger
+from otpy.cron._urls import open_database
 from tests.cron.workers import EFFECTS_TABLE, ENTRIES
 
 pytestmark = pytest.mark.search

@@ -5,8 +5,8 @@ from datetime import timedelta
 
 import pytest
 
-from otpy.cron.ledger import MAX_STEP
-from otpy.cron.pruning import MAX_ROWS
+from otpy.cron._ledger import MAX_STEP
+from otpy.cron._pruning import MAX_ROWS
 from tests.cron.distance import (  # noqa: F401 - pytest finds them here
     distance,
     longest_pause,

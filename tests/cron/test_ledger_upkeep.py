@@ -4,8 +4,8 @@ from datetime import timedelta
 
 import pytest
 
-from otpy.cron import pruning
-from otpy.cron.deploy import MAX_WARNINGS
+from otpy.cron import _pruning as pruning
+from otpy.cron._deploy import MAX_WARNINGS
 from tests.cron.ledger_faults import change
 from tests.cron.virtual import DAY, HOUR, Ran, World
 

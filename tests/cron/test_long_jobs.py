@@ -5,8 +5,9 @@ import threading
 import pytest
 
 from otpy import cron, supervisor
-from otpy.cron import Cron, MemoryLedger, jobs
-from otpy.cron.jobs import STOPPED
+from otpy.cron import Cron, MemoryLedger
+from otpy.cron import _jobs as jobs
+from otpy.cron._jobs import STOPPED
 from tests.cron.virtual import HOUR, Ran, World
 
 pytestmark = pytest.mark.usefixtures("quiet_log")

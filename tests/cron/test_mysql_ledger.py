@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from otpy import StoreError, cron, process
-from otpy.cron.ledger import Due, Ledger, instant
-from otpy.cron.urls import open_database
+from otpy.cron._ledger import Due, Ledger, instant
+from otpy.cron._urls import open_database
 from otpy.testing import Proxy, assert_receive, eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger

@@ -9,11 +9,11 @@ import pytest
 
 from otpy import StartError, cron, process
 from otpy.cron import Cron
+from otpy.cron._ledger import Claim, Due, Ledger, instant
 from otpy.cron._machines.slots import Terms
 from otpy.cron._tables import TABLES
-from otpy.cron.ledger import Claim, Due, Ledger, instant
+from otpy.cron._urls import open_database
 from otpy.cron.slot import SlotTransaction
-from otpy.cron.urls import open_database
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
 from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
@@ -21,7 +21,7 @@ from tests.cron.stored_suite import check_a_role_without_the_right
 from tests.helpers.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
-from otpy.cron.postgres import LOCK_NUMBER  # noqa: E402
+from otpy.cron._postgres import LOCK_NUMBER  # noqa: E402
 from tests.helpers.servers.postgres import Pooler  # noqa: E402
 
 pytestmark = pytest.mark.usefixtures("node")

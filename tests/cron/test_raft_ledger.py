@@ -7,8 +7,8 @@ import pytest
 from otpy import gen_server, process, ra
 from otpy.cron import Cron, RaftLedger
 from otpy.cron._machines.raft_ledger import KEPT_TRANSACTIONS
-from otpy.cron.scheduler import LAST_SECOND
-from otpy.cron.urls import open_database
+from otpy.cron._scheduler import LAST_SECOND
+from otpy.cron._urls import open_database
 from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually

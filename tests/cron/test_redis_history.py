@@ -10,15 +10,15 @@ import pytest
 
 from otpy import StoreError, cron
 from otpy.cron import MemoryLedger
+from otpy.cron._claims import Claim, Closed, Due, End, slot_id
+from otpy.cron._database import instant, span
+from otpy.cron._definition import Definition
+from otpy.cron._ledger import Ledger
 from otpy.cron._machines.slots import DIED
 from otpy.cron._redis_scripts import KEYS, PAGE_ROWS, STEP_ROWS
-from otpy.cron.claims import Claim, Closed, Due, End, slot_id
-from otpy.cron.database import instant, span
-from otpy.cron.definition import Definition
-from otpy.cron.ledger import Ledger
-from otpy.cron.row_copy import key_of
-from otpy.cron.stored import StoredTable
-from otpy.cron.urls import open_database
+from otpy.cron._row_copy import key_of
+from otpy.cron._stored import StoredTable
+from otpy.cron._urls import open_database
 from tests.cron.redis_rows import GONE, ORDER, ROWS, STATE, finished_runs, write_as_released
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.helpers.waiting import until

@@ -7,9 +7,9 @@ import pytest
 
 from otpy import StartError, StoreError, StoreRefused, Task, cron, supervisor
 from otpy.cron import Cron
+from otpy.cron._ledger import Due, Ledger, instant
 from otpy.cron._redis_scripts import KEPT_DELETIONS, KEYS, PAGE_ROWS
-from otpy.cron.ledger import Due, Ledger, instant
-from otpy.cron.urls import open_database
+from otpy.cron._urls import open_database
 from otpy.testing import eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger

@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 
 from otpy import cron, process
-from otpy.cron.definition import Definition
-from otpy.cron.stored import StoredTable
+from otpy.cron._definition import Definition
+from otpy.cron._stored import StoredTable
 from tests.cron.virtual import DAY, HOUR, MINUTE, World
 
 RETRIED = {"max_attempts": 2, "backoff": 10.0, "promise": "at_least_once"}

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from otpy import cron, gen_server, process, sys
-from otpy.cron.client import Clients
-from otpy.cron.stored import StoredTable
+from otpy.cron._client import Clients
+from otpy.cron._stored import StoredTable
 from otpy.terms.errors import BadArgument, CallExit, StoreError
 from tests.cron.virtual import HOUR, Ran, World, at
 

@@ -13,7 +13,7 @@ import pytest
 
 from otpy import process, self_pid
 from otpy.cron import Entry, MemoryLedger
-from otpy.cron.ledger import Ledger, Turn
+from otpy.cron._ledger import Ledger, Turn
 from otpy.terms.errors import BadArgument, StoreError
 from tests.cron.virtual import DAY, HOUR, MINUTE, Ran, World, at
 

@@ -11,8 +11,8 @@ from contextlib import closing
 import pytest
 
 from otpy import cron, process
-from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
-from otpy.cron.urls import open_database
+from otpy.cron._sqlite import MemoryDatabase, SqliteDatabase
+from otpy.cron._urls import open_database
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture

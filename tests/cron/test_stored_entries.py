@@ -10,11 +10,11 @@ import pytest
 
 from otpy import cron, process
 from otpy.cron import Entry, MemoryLedger
+from otpy.cron._client import IDLE_TIME, Clients
+from otpy.cron._ledger import MAX_STEP, Turn
+from otpy.cron._scheduler import Scheduler
+from otpy.cron._stored import StoredTable
 from otpy.cron._tables import STORED
-from otpy.cron.client import IDLE_TIME, Clients
-from otpy.cron.ledger import MAX_STEP, Turn
-from otpy.cron.scheduler import Scheduler
-from otpy.cron.stored import StoredTable
 from otpy.sys import get_state
 from otpy.terms.errors import BadArgument, StoreError
 from tests.cron.distance import distance, longest_pause  # noqa: F401 - a fixture

@@ -17,9 +17,9 @@ import pytest
 from otpy import cron, process
 from otpy._distribution import codec
 from otpy.cron import Call, Cron, Entry, MemoryLedger
-from otpy.cron.arguments import bind, decode, encode
-from otpy.cron.definition import Definition
-from otpy.cron.entry import read_crontab, read_jobs
+from otpy.cron._arguments import bind, decode, encode
+from otpy.cron._definition import Definition
+from otpy.cron._entry import read_crontab, read_jobs
 from otpy.terms.errors import BadArgument
 from otpy.testing import assert_receive
 

@@ -12,8 +12,8 @@ import sys
 import time
 
 from otpy import cron, supervisor
-from otpy.cron.ledger import Ledger
-from otpy.cron.urls import open_database
+from otpy.cron._ledger import Ledger
+from otpy.cron._urls import open_database
 
 WORKERS = 4
 ENTRIES = 8

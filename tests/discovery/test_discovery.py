@@ -15,7 +15,7 @@ from otpy._distribution.start import start_mesh
 from otpy._distribution.transport import Timings
 from otpy.discovery import Entry, LocalDirectory, Static
 from otpy.terms.errors import NodeNameTaken, WeakCookie
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 

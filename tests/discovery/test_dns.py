@@ -16,7 +16,7 @@ from otpy._distribution._machines.dialing import Entry
 from otpy._runtime.ports import SystemClock
 from otpy.discovery import Dns, Here, Opened, Static
 from otpy.terms.pid import Creation
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 from tests.helpers.name_server import NAME, NameServer, no_such_name, reply

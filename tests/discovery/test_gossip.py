@@ -14,7 +14,7 @@ from otpy._distribution.cookie import gossip_key, secret_key
 from otpy._simulation.scheduler import VirtualClock
 from otpy.discovery import Entry, Gossip, Here, LocalDirectory
 from otpy.terms.pid import Creation
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.distribution.meshes import Join, meshed
 from tests.helpers.ports import free_port
 from tests.helpers.work import counted

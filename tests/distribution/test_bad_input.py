@@ -13,7 +13,7 @@ from otpy._distribution._machines.dialing import Entry
 from otpy._distribution.directory import Directory
 from otpy._distribution.mesh import Mesh
 from otpy._distribution.start import start_mesh
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 NOT_NODES: list[Any] = [

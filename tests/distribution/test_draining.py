@@ -7,7 +7,7 @@ import pytest
 
 from otpy._distribution.transport import Timings
 from otpy.discovery import Entry, Static
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 

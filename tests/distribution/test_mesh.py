@@ -25,7 +25,7 @@ from otpy._distribution.zeromq import BUSY, SHUT_OUT, ZeroLink
 from otpy.terms.errors import AddressInUse, NodeNameTaken, NotSendable
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 from tests.helpers import programs

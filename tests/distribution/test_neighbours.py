@@ -13,7 +13,7 @@ import pytest
 from otpy.terms.errors import NotAName, NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.distribution.meshes import Join, meshed
 
 CHARACTERS = "a ä€\0\n\U0001f40d\ud800\udcff"

@@ -7,8 +7,8 @@ import pytest
 
 from otpy import Global, Ok, Reply, StoreError, gen_server, start_node
 from otpy.election import Leader, Memory, MemoryServer, Pg
+from otpy.election._memory import CHANGED
 from otpy.election._shared.jobs import Job
-from otpy.election.memory import CHANGED
 
 
 @pytest.fixture

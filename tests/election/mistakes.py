@@ -9,14 +9,14 @@ ELECTOR = "election/_elector.py"
 REQUESTS = "election/_requests.py"
 LEASE = "global_/_base_lease.py"
 SQLITE = "election/_sqlite_store.py"
-MEMORY = "election/memory.py"
+MEMORY = "election/_memory.py"
 RAFT = "ra/_election.py"
-POSTGRES = "election/postgres.py"
-MYSQL = "election/mysql.py"
-REDIS = "election/redis.py"
-ETCD = "election/etcd.py"
-CONSUL = "election/consul.py"
-KUBERNETES = "election/kubernetes.py"
+POSTGRES = "election/_postgres.py"
+MYSQL = "election/_mysql.py"
+REDIS = "election/_redis.py"
+ETCD = "election/_etcd.py"
+CONSUL = "election/_consul.py"
+KUBERNETES = "election/_kubernetes.py"
 
 
 class Mistake(NamedTuple):
@@ -96,7 +96,7 @@ MISTAKES = {
             "now = self._now()\n            until = term.until\n            if now < until:",
         ),
         "a leader works until the elector objects": Mistake(
-            "election/behaviour.py", " or not lease._lasts()\n", "\n"
+            "election/_behaviour.py", " or not lease._lasts()\n", "\n"
         ),
         "an answer counts for the time before its wait": Mistake(
             ELECTOR,

@@ -13,8 +13,8 @@ from otpy import Consul, Cron, Etcd, KubernetesLease, MySQL, Postgres, Redis, cr
 from otpy._stores.address import Changing, _Calls
 from otpy._stores.conninfo import conninfo_of
 from otpy._stores.mysql import mysql_url
-from otpy.cron.client import Clients
-from otpy.cron.urls import open_database
+from otpy.cron._client import Clients
+from otpy.cron._urls import open_database
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.texts import shown
 from otpy.testing import eventually

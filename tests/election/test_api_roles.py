@@ -14,7 +14,7 @@ from otpy import GenServer, Postgres, StartError, horde
 from otpy._joining.table import PostgresTable
 from otpy._stores.api_roles import ExposedTable
 from otpy._stores.tables import SEQUENCES, TABLES
-from otpy.cron.urls import _database_at
+from otpy.cron._urls import _database_at
 from otpy.horde._storage import sql
 from otpy.horde._storage.table import table_at
 from otpy.terms.errors import StoreError, StoreRefused

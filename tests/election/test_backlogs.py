@@ -15,7 +15,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.election.memory import MemoryStore
+from otpy.election._memory import MemoryStore
 from otpy.testing import eventually
 from tests.election.simulated import KINDS, A, B, C, Cluster
 from tests.helpers.simulations import simulated as simulated

@@ -17,7 +17,7 @@ from otpy import (
 )
 from otpy import election as elections
 from otpy.election import Memory, MemoryServer
-from otpy.election.memory import MemoryStore
+from otpy.election._memory import MemoryStore
 from otpy.testing import ClusterSimulation, Simulation, eventually
 from tests.election.leader_suite import Counter, test_every_request_is_handled_once_and_by_a_leader
 

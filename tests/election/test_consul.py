@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from otpy._runtime.ports import SystemClock
-from otpy.election.consul import Consul
+from otpy.election._consul import Consul
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually

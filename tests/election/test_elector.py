@@ -12,7 +12,7 @@ from otpy._runtime._current import current
 from otpy.election import Memory, MemoryServer
 from otpy.election._elector import LAST_REQUESTS_TIME
 from otpy.election._machine import MAX_DRIFT
-from otpy.election.memory import MemoryStore
+from otpy.election._memory import MemoryStore
 from tests.election.fixtures import lose
 from tests.helpers.simulations import begin, node_names, problems
 from tests.helpers.simulations import simulated as simulated

@@ -13,7 +13,7 @@ import pytest
 from otpy import gen_server
 from otpy._runtime.ports import SystemClock
 from otpy._stores.credentials import TlsFiles
-from otpy.election.etcd import Etcd
+from otpy.election._etcd import Etcd
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually

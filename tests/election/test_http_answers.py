@@ -7,9 +7,9 @@ from itertools import count
 import pytest
 
 from otpy._stores.http import Answer, Http
-from otpy.election.consul import Consul
-from otpy.election.etcd import Etcd, Place
-from otpy.election.kubernetes import KubernetesLease, OwnTerm
+from otpy.election._consul import Consul
+from otpy.election._etcd import Etcd, Place
+from otpy.election._kubernetes import KubernetesLease, OwnTerm
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.terms.errors import StoreError, StoreRefused
 

@@ -16,7 +16,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.election.memory import MemoryServer
+from otpy.election._memory import MemoryServer
 from otpy.testing import eventually
 
 pytestmark = pytest.mark.otpy_leaves_processes

@@ -14,8 +14,8 @@ import pytest
 
 from otpy import gen_server
 from otpy._runtime.ports import SystemClock
+from otpy.election._kubernetes import TOKEN, KubernetesLease
 from otpy.election._machine import Candidate
-from otpy.election.kubernetes import TOKEN, KubernetesLease
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually

@@ -13,7 +13,7 @@ import pytest
 
 from otpy import StoreError
 from otpy.election import Memory, _sqlite_store, in_database
-from otpy.election.memory import MemoryStore
+from otpy.election._memory import MemoryStore
 from otpy.election.store import Taken
 from tests.election.requester import PATIENCE, Obstacle, Requester
 from tests.helpers.programs import PYTHON, own_home

@@ -22,7 +22,7 @@ from otpy import (
     supervisor,
 )
 from otpy.election import Leader, LeaderChanged, Memory, MemoryServer, Pg, _elector
-from otpy.election.names import GlobalElection
+from otpy.election._names import GlobalElection
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.names import pid_from_stored, pid_to_stored
 from otpy.terms.pid import Pid

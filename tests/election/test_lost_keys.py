@@ -5,9 +5,9 @@ from contextlib import closing
 import pytest
 
 from otpy import Global, Leader, election, horde, pg, process, supervisor
-from otpy.election.names import SCOPE
+from otpy.election._names import SCOPE
 from otpy.election.store import POLL_INTERVAL
-from otpy.horde.election import HordeStore
+from otpy.horde._election import HordeStore
 from otpy.testing import ClusterSimulation
 from tests.helpers.simulations import begin, node_names, small_and_full
 from tests.helpers.simulations import simulated as simulated

@@ -12,7 +12,7 @@ import pytest
 from otpy import BadArgument, MySQL, StoreError, StoreRefused
 from otpy._stores.mysql import NOW, mysql_url
 from otpy.cron._tables import TABLES
-from otpy.cron.urls import open_database
+from otpy.cron._urls import open_database
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held

@@ -16,7 +16,7 @@ from otpy._runtime._ending.term import may_work
 from otpy._simulation.scheduler import NodeClock
 from otpy.election import Memory, MemoryServer
 from otpy.election._machine import MAX_DRIFT
-from otpy.election.memory import MemoryStore
+from otpy.election._memory import MemoryStore
 from otpy.testing import assert_receive
 from tests.election.simulated import Cluster
 from tests.helpers.simulations import node_names

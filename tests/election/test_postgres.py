@@ -16,7 +16,7 @@ import pytest
 from otpy import process
 from otpy._runtime.ports import SystemClock
 from otpy.election._machine import MAX_DRIFT
-from otpy.election.postgres import RIGHTS, SCHEMA, Postgres
+from otpy.election._postgres import RIGHTS, SCHEMA, Postgres
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import FORMATS
@@ -718,7 +718,7 @@ def test_psycopg_is_imported_only_for_an_election_and_its_absence_explained():
     program = """
 import sys
 from otpy import process
-from otpy.election.postgres import Postgres
+from otpy.election._postgres import Postgres
 assert "psycopg" not in sys.modules
 sys.modules["psycopg"] = None
 Postgres("warmer")

@@ -11,7 +11,7 @@ import otpy
 from otpy import Cron, MySQL, Postgres, cron
 from otpy._stores.tables import TABLES
 from otpy.cron._migrations import ADDED_TABLES
-from otpy.cron.urls import _database_at
+from otpy.cron._urls import _database_at
 from otpy.election import in_database
 from otpy.horde._storage.table import COMPARE_INTERVAL, table_at
 from otpy.testing import eventually

@@ -7,7 +7,7 @@ from math import inf, nan
 import pytest
 
 from otpy import BadArgument, horde, process, supervisor
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import Simulation
 from tests.helpers.logs import warnings_in
 from tests.horde.carts import Store

@@ -7,7 +7,7 @@ import pytest
 
 from otpy import CallExit, GenServer, Ok, Postgres, gen_server, horde
 from otpy._joining.table import PostgresTable
-from otpy.cron.postgres import PostgresDatabase
+from otpy.cron._postgres import PostgresDatabase
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage import archive, browsing, task_rows
 from otpy.horde._storage.table import LAST_TIME, table_at

@@ -10,7 +10,7 @@ import pytest
 from otpy import GenServer, Node, Ok, OtpyError, StoreRefused, gen_server, horde
 from otpy._joining.table import PostgresTable
 from otpy._stores.creation import LOCK
-from otpy.cron.urls import open_database
+from otpy.cron._urls import open_database
 from otpy.election import Postgres
 from otpy.horde._storage.table import table_at
 from tests.helpers.waiting import until

@@ -5,11 +5,11 @@ from tenacity import stop_after_attempt
 
 from otpy import GenServer, NoReply, gen_server, horde, process, supervisor
 from otpy._runtime._current import current
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.horde import dynamic_supervisor
 from otpy.horde._key.horde import find
 from otpy.testing import Simulation, eventually
-from otpy.testing.case import Case
+from otpy.testing._case import Case
 from tests.horde.key_shop import errors
 from tests.horde.stops import (
     Progress,

@@ -14,7 +14,7 @@ from otpy._joining.roster import proof_of
 from otpy._joining.setting import TABLES, kind_of
 from otpy._runtime import _default
 from otpy.testing import eventually
-from otpy.testing.proxy import Proxy
+from otpy.testing._proxy import Proxy
 from tests.helpers import programs
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port

@@ -8,7 +8,7 @@ import pytest
 import sqlalchemy
 
 from otpy import GenServer, Global, StartError, election, gen_server, process, supervisor
-from otpy.testing.proxy import Proxy
+from otpy.testing._proxy import Proxy
 from tests.helpers.waiting import until
 from tests.joining.databases import LOOPBACK, WAIT, Database, each_store, problems
 from tests.joining.tickers import (

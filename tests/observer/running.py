@@ -13,7 +13,7 @@ from tests.helpers.terminal import Terminal
 from tests.observer import shop
 from tests.tools.running import home_in
 
-PRELOAD = (*NODE, "otpy.observer.serving", "otpy.tools.observer")
+PRELOAD = (*NODE, "otpy.observer._serving", "otpy.tools.observer")
 TIMEOUT = 60.0  # seconds; a busy machine needs them
 
 

@@ -20,7 +20,7 @@ from otpy._inspection import answers
 from otpy._inspection.answers import Subjects
 from otpy._runtime._current import current
 from otpy.cron import Cron
-from otpy.observer.poller import POLL_INTERVAL
+from otpy.observer._poller import POLL_INTERVAL
 
 MARKUP = "<img src=x onerror=document.title='broken'>"
 QUESTIONS = []

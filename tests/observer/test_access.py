@@ -9,8 +9,8 @@ import urllib.request
 import pytest
 
 from otpy import observer as public
-from otpy.observer.link import owner
-from otpy.observer.serving import Place
+from otpy.observer._link import owner
+from otpy.observer._serving import Place
 from otpy.terms.errors import BadArgument
 from otpy.testing import eventually
 from otpy.tools.cli import main

@@ -12,13 +12,13 @@ import pytest
 
 from otpy._inspection.cluster import inspecting
 from otpy._runtime._watch.vitals import Record
-from otpy.observer import pages
-from otpy.observer import poller as poller_module
-from otpy.observer.application import STATIC
-from otpy.observer.event_texts import describe_event, news
-from otpy.observer.headers import POLICY
-from otpy.observer.poller import ClusterPoller
-from otpy.observer.problems import list_problems
+from otpy.observer import _pages as pages
+from otpy.observer import _poller as poller_module
+from otpy.observer._application import STATIC
+from otpy.observer._event_texts import describe_event, news
+from otpy.observer._headers import POLICY
+from otpy.observer._poller import ClusterPoller
+from otpy.observer._problems import list_problems
 from otpy.testing import eventually
 from tests.helpers.time_limits import within
 from tests.observer import shop

@@ -10,7 +10,8 @@ import pytest
 import uvicorn
 
 from otpy import start_node
-from otpy.observer import application, pages
+from otpy.observer import _application as application
+from otpy.observer import _pages as pages
 from otpy.testing import eventually
 from tests.observer import shop, web
 

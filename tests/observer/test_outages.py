@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from otpy import horde
-from otpy.observer.pages import PAGES
+from otpy.observer._pages import PAGES
 from otpy.testing import eventually
 from tests.observer import depot, shop
 from tests.observer.person import Operator

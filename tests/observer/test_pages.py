@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from otpy.observer.pages import PAGES
+from otpy.observer._pages import PAGES
 from otpy.testing import eventually
 from tests.observer import shop
 

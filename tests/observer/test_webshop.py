@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from otpy.observer.pages import BUSIEST_SHOWN, PAGES
+from otpy.observer._pages import BUSIEST_SHOWN, PAGES
 from tests.helpers import programs
 from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON

@@ -31,7 +31,7 @@ from otpy import (
     supervisor,
 )
 from otpy._runtime import actor_refs
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 
 # Whoever has a reference needs no link.
 pytestmark = pytest.mark.otpy_leaves_processes

@@ -268,8 +268,8 @@ def test_the_fast_paths_do_what_the_plain_signals_do(cluster, mode):
 PACKAGE = Path(otpy.__file__).parent
 # The runtime with its simulated twin, the mesh, and ``call`` and ``cast`` with what they share.
 MAY_TOUCH = (
-    *("runtime/", "process.py", "simulation/", "distribution/"),
-    *("gen_server.py", "aio/_functions.py", "behaviours/"),
+    *("_runtime/", "process.py", "_simulation/", "_distribution/"),
+    *("gen_server.py", "aio/_functions.py", "_behaviours/"),
 )
 SUSPECT = re.compile(r"\.(mailbox(?! import)|call_tag|call_to|ready|inbound)\b")
 ADDING = ("append", "appendleft", "extend", "extendleft", "insert")

@@ -14,7 +14,7 @@ from otpy._distribution.start import start_mesh
 from otpy._simulation.cluster import ClusterSimulation
 from otpy.terms.errors import AddressInUse, NodeNameTaken
 from otpy.terms.names import NO_NODE
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from otpy.tools.leader_worker import LeaderWorker
 
 A, B, C = NAMES = ("a@sim", "b@sim", "c@sim")

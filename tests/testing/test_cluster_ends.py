@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from otpy.testing import Cluster, cluster, eventually
+from otpy.testing import Cluster, eventually
+from otpy.testing import _cluster as cluster
 from otpy.testing._fork_server import ForkServer
 from tests.helpers import programs
 from tests.helpers.os_processes import runs

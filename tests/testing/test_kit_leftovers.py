@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from otpy.testing import leftovers
+from otpy.testing import _leftovers as leftovers
 from tests.testing.kit import outcomes as outcomes
 
 Outcomes = Callable[..., pytest.RunResult]

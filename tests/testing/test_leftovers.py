@@ -1,7 +1,7 @@
 """The threads that count as left behind by a test."""
 
 from otpy import Node
-from otpy.testing.leftovers import Threads
+from otpy.testing._leftovers import Threads
 
 
 def test_a_pool_thread_counts_only_if_its_node_began_with_the_test():

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from otpy._cluster.start import start_node
-from otpy.testing.assertions import eventually
+from otpy.testing._assertions import eventually
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON, own_home
 from tests.helpers.waiting import until

@@ -11,8 +11,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from otpy import metrics
 from otpy._inspection.cluster import inspecting
-from otpy.observer import pages
-from otpy.observer.poller import ClusterPoller
+from otpy.observer import _pages as pages
+from otpy.observer._poller import ClusterPoller
 from tests.helpers import needs
 from tests.helpers.ports import free_port
 from tests.helpers.waiting import until

@@ -9,14 +9,14 @@ from otpy._inspection.cluster import Cluster
 from otpy._inspection.overview import MAX_WARNINGS, overview
 from otpy._runtime.logger import logger
 from otpy._runtime.problems import Problem
-from otpy.observer import pages
-from otpy.observer.poller import ClusterPoller
-from otpy.observer.problems import list_problems
+from otpy.observer import _pages as pages
+from otpy.observer._poller import ClusterPoller
+from otpy.observer._problems import list_problems
 
 LOG = logger("otpy.test")
 PROBLEM = (
-    "otpy._runtime.problems.Problem(node, otpy._runtime.problems.Logger('shop'), 'store', 'orders', "
-    "outlives=True)"
+    "otpy._runtime.problems.Problem(node, otpy._runtime.problems.Logger('shop'), 'store', "
+    "'orders', outlives=True)"
 )
 CAUSE = "postgresql://app:hunter2@db/shop is down\x1b[2J"
 

@@ -1,4 +1,4 @@
-"""The suite for ledgers of cron. ``cron/database.py`` says what a database must provide."""
+"""The suite for ledgers of cron. ``cron/_database.py`` says what a database must provide."""
 
 import logging
 import threading
@@ -14,13 +14,13 @@ from otpy import cron, process
 from otpy._runtime.node import Node
 from otpy._system.dates import datetime
 from otpy.cron import Cron, Slot, SlotLost, SlotRow
+from otpy.cron._database import Database, instant, micros
+from otpy.cron._ledger import Claim, Due, End, EntryRow, Ledger, State
 from otpy.cron._machines.slots import Room, Terms
 from otpy.cron._survey import PAGE
-from otpy.cron.database import Database, instant, micros
-from otpy.cron.ledger import Claim, Due, End, EntryRow, Ledger, State
-from otpy.cron.urls import open_database
+from otpy.cron._urls import open_database
 from otpy.terms.errors import StoreRefused
-from otpy.testing.assertions import assert_receive, eventually
+from otpy.testing._assertions import assert_receive, eventually
 
 Start = Callable[..., Any]
 

@@ -28,7 +28,8 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.testing import assert_receive, drill
+from otpy.testing import _drill as drill
+from otpy.testing import assert_receive
 from tests.helpers.time_parameters import (
     NEED_A_SERVER,
     OWN_INIT,
@@ -51,9 +52,9 @@ class Probe(timedelta):
 
 def test_the_times_are_found():
     labels = {path.split(".", 1)[1] for path in TIMES}
-    assert {"gen_server.call.timeout", "cluster.start.start_node.lease_time"} <= labels
+    assert {"gen_server.call.timeout", "_cluster.start.start_node.lease_time"} <= labels
     assert {"aio.supervisor.stop.timeout", "asgi.lifespan.max_seconds"} <= labels
-    assert {"behaviours.results.Reply.timeout", "election.etcd.Etcd.ttl"} <= labels
+    assert {"_behaviours.results.Reply.timeout", "election._etcd.Etcd.ttl"} <= labels
 
 
 def test_every_annotation_of_a_time_accepts_a_timedelta():

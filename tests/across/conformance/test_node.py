@@ -26,7 +26,7 @@ from otpy import (
 from otpy._distribution._machines.dialing import Entry
 from otpy._distribution.directory import Directory
 from otpy.testing import eventually
-from otpy.testing.cluster import Cluster as Programs
+from otpy.testing._cluster import Cluster as Programs
 from tests.across.conformance.keepers import keeper_on, kept
 from tests.helpers.nodes import Cluster, cluster
 from tests.helpers.time_limits import within

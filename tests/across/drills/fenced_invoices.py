@@ -18,7 +18,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import Session
 
 from otpy import Leader, Task, election, process, supervisor
-from otpy.election import postgres
+from otpy.election import _postgres as postgres
 from otpy.testing import record
 
 TTL = 2  # seconds

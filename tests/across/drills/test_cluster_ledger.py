@@ -9,7 +9,7 @@ from itertools import pairwise
 import pytest
 
 from otpy import cron
-from otpy.cron.urls import open_database
+from otpy.cron._urls import open_database
 from otpy.testing import eventually
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON, own_home

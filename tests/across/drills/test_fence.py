@@ -27,7 +27,7 @@ from tests.helpers.waiting import until
 
 WAIT = 60.0  # seconds after which a drill gives up
 PRELOAD = (
-    *("otpy.election.postgres", "psycopg", "psycopg2", "asyncpg", "django.db.models"),
+    *("otpy.election._postgres", "psycopg", "psycopg2", "asyncpg", "django.db.models"),
     *("sqlalchemy.ext.asyncio", "sqlalchemy.dialects.postgresql"),
 )
 SETTINGS = {**servers.SETTINGS, "track_commit_timestamp": "on"}

@@ -10,7 +10,7 @@ from time import monotonic as now
 
 from otpy import RemoteError
 from otpy.testing import Drill, DrillFailed
-from otpy.testing.records import append
+from otpy.testing._records import append
 
 APPLICATION = "tests.across.endurance.application"
 STEADY = "c"  # is paused and cut off but never ended, so that its growth can be judged

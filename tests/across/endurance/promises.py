@@ -10,7 +10,7 @@ from itertools import pairwise
 from statistics import median
 
 from otpy.testing._drill_node import LOGGED
-from otpy.testing.records import Records
+from otpy.testing._records import Records
 from tests.across.endurance.failures import PLANNED
 
 AFTERWARDS = 8.0  # seconds after a disturbance in which a late error may belong to it

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from otpy.testing._drill_node import LOGGED
-from otpy.testing.records import append
+from otpy.testing._records import append
 from tests.across.endurance import promises
 from tests.across.endurance.failures import KINDS
 from tests.across.endurance.nodes import Nodes

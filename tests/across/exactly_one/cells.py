@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import otpy
 from otpy import election, horde, ra
-from otpy.election.names import GlobalElection
+from otpy.election._names import GlobalElection
 
 # The values of two axes, each with the class of otpy that it tests. ``test_axes.py`` compares them
 # with the classes that exist.

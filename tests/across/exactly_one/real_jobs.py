@@ -25,7 +25,7 @@ from otpy import (
 )
 from otpy.supervisor import child_spec
 from otpy.testing._cluster_node import start_tree
-from otpy.testing.records import append
+from otpy.testing._records import append
 
 PERIOD = 0.1  # seconds between two pieces of work
 TTL = 3.0  # seconds

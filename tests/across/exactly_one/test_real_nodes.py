@@ -10,7 +10,7 @@ import pytest
 
 from otpy import process
 from otpy.testing import Cluster, eventually
-from otpy.testing.records import Records
+from otpy.testing._records import Records
 from tests.across.exactly_one import real_jobs
 from tests.across.exactly_one.real_jobs import ELECTED, NAMED, TTL
 

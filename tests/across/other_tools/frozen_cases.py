@@ -32,7 +32,7 @@ from otpy import (
 )
 from otpy._distribution import codec
 from otpy._distribution.codec._copying import copied
-from otpy.cron import arguments
+from otpy.cron import _arguments as arguments
 from otpy.horde._api import frozen_dates
 from otpy.ra._immutable import is_immutable
 from otpy.testing import Simulation, assert_receive, eventually, refute_receive

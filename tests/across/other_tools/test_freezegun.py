@@ -13,7 +13,7 @@ from tests.helpers.programs import PYTHON
 CASES = Path(__file__).with_name("frozen_cases.py")
 LOAD_OTPY = """
 import importlib, pkgutil, otpy
-for package in ("cron", "distribution", "horde", "peer", "ra", "simulation"):
+for package in ("cron", "_distribution", "horde", "peer", "ra", "_simulation"):
     path = importlib.import_module(f"otpy.{package}").__path__
     for found in pkgutil.walk_packages(path, f"otpy.{package}."):
         if not found.name.endswith("__main__"):

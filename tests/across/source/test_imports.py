@@ -28,17 +28,17 @@ OPTIONAL = {
 # One module of each group whose modules import each other, in functions or for types.
 CIRCLES = {
     "beam._mesh",
-    "behaviours._loop",
-    "cron.ledger",
-    "cron.scheduler",
-    "distribution.mesh",
+    "_behaviours._loop",
+    "cron._ledger",
+    "cron._scheduler",
+    "_distribution.mesh",
     "gen_server",
     "gen_stage._items",
     "horde._key.durable_loop",
     "peer._child",
     "ra._applier",
-    "runtime.node",
-    "simulation.sandbox",
+    "_runtime.node",
+    "_simulation.sandbox",
 }
 OWN_IMPORT = re.compile(r"^ *from (otpy[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
 
@@ -77,13 +77,13 @@ def test_only_these_modules_read_the_path_of_a_file():
         "otpy.tools.run.stacks",
         # Data files beside the module.
         "otpy.metrics.__init__",
-        "otpy.observer.application",
+        "otpy.observer._application",
         # The origin of a log record.
         "otpy.tools.run.program",
         # The files of the user's code and of libraries.
         "otpy._behaviours._read_only",
-        "otpy.cron.default_ledger",
-        "otpy.cron.entry",
+        "otpy.cron._default_ledger",
+        "otpy.cron._entry",
         "otpy._distribution.zeromq",
         "otpy.global_._kinship",
         "otpy.horde._storage.scripts",

@@ -17,7 +17,7 @@ def test_no_other_code_asks_which_system_it_is_on():
     asking = [
         f"{path.relative_to(root)}: {found[0]}"
         for path in root.rglob("*.py")
-        if path.parent.name != "_system" and not path.match("simulation/sandbox_*")
+        if path.parent.name != "_system" and not path.match("_simulation/sandbox_*")
         if (found := QUESTION.search(path.read_text("utf-8")))
     ]
     assert asking == []

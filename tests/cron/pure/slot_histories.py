@@ -19,7 +19,7 @@ from otpy import process, supervisor
 from otpy._runtime._current import current
 from otpy._runtime.spawning import launch
 from otpy.cron import Cron, MemoryLedger
-from otpy.cron.scheduler import NAME
+from otpy.cron._scheduler import NAME
 from otpy.terms.errors import OtpyError, StoreError
 from otpy.testing import Simulation
 from tests.cron.virtual import at

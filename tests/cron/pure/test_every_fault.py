@@ -4,7 +4,11 @@ from operator import attrgetter
 
 import pytest
 
-from otpy.cron import jobs, ledger, open_slots, scheduler, slot
+from otpy.cron import _jobs as jobs
+from otpy.cron import _ledger as ledger
+from otpy.cron import _open_slots as open_slots
+from otpy.cron import _scheduler as scheduler
+from otpy.cron import slot
 from otpy.cron._machines import slots
 from tests.cron.pure.slot_histories import BRIEF, LONG, Job, Model
 from tests.helpers.every_order import Violation, with_mistake

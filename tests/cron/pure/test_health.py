@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 
 from otpy.cron import Entry, SlotRow
-from otpy.cron.entry import plan_entry
-from otpy.cron.ledger import EntryRow
-from otpy.cron.overview import described, seconds_of
+from otpy.cron._entry import plan_entry
+from otpy.cron._ledger import EntryRow
+from otpy.cron._overview import described, seconds_of
 from tests.cron.virtual import HOUR, at
 
 NOON = at("2026-01-01T12:00:00")

@@ -3,7 +3,7 @@
 import pytest
 
 from otpy.cron import Cron
-from otpy.cron.entry import read_crontab
+from otpy.cron._entry import read_crontab
 from otpy.terms.errors import BadArgument
 from tests.cron.virtual import DAY
 

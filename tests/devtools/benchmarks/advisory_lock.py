@@ -24,7 +24,7 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from otpy.testing import eventually
-from otpy.testing.proxy import Proxy
+from otpy.testing._proxy import Proxy
 from tests.devtools.benchmarks import advisory_lock_ends
 from tests.devtools.benchmarks.advisory_lock_ends import HOLD, VARIANTS
 from tests.devtools.benchmarks.table import processor
@@ -41,7 +41,7 @@ PATIENCE = 20.0  # seconds after which a fault ends even though nobody has taken
 AT_ONCE = 12  # trials, which mostly wait
 PRELOAD = (
     *NODE,
-    "otpy.election.postgres",
+    "otpy.election._postgres",
     "psycopg",
     "sqlalchemy.orm",
     "sqlalchemy.dialects.postgresql",

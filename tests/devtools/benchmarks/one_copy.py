@@ -25,7 +25,7 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from otpy.testing import eventually
-from otpy.testing.proxy import Proxy
+from otpy.testing._proxy import Proxy
 from tests.devtools.benchmarks.table import processor
 from tests.helpers import programs
 from tests.helpers.os_processes import all_processes, runs

@@ -6,8 +6,8 @@ import pytest
 
 from otpy import BadArgument, Cron, StartError, Task, cron, election, process, supervisor
 from otpy.cron import Entry
-from otpy.cron.entry import read_crontab
-from otpy.cron.urls import ledger_of
+from otpy.cron._entry import read_crontab
+from otpy.cron._urls import ledger_of
 from otpy.testing import assert_receive
 from tests.helpers.ports import free_port
 

@@ -9,7 +9,7 @@ import pytest
 from otpy import Postgres, StoreRefused, election
 from otpy.election._fence import sweep
 from otpy.election._fence.mark import Mark
-from otpy.election.postgres import SCHEMA
+from otpy.election._postgres import SCHEMA
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, NUMBERS, inside, leads
 from tests.helpers.paths import FORMATS

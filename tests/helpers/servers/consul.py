@@ -9,7 +9,7 @@ import time
 from datetime import datetime
 
 from otpy._stores.http import Http, endpoints_of
-from otpy.election.consul import Consul
+from otpy.election._consul import Consul
 from otpy.terms.errors import StoreError
 from tests.helpers import needs
 from tests.helpers.ports import free_ports

@@ -5,7 +5,7 @@ import time
 from base64 import b64encode
 
 from otpy._stores.http import Http, endpoints_of
-from otpy.election.etcd import Etcd
+from otpy.election._etcd import Etcd
 from tests.helpers import needs
 from tests.helpers.ports import free_ports
 from tests.helpers.servers.daemon import Daemon

@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 
 from otpy._stores.http import Http, endpoints_of
-from otpy.election.kubernetes import KubernetesLease
+from otpy.election._kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
 from tests.helpers import needs
 from tests.helpers.ports import free_ports

@@ -3,7 +3,7 @@
 import threading
 
 from otpy._system import clocks
-from otpy.election.memory import Memory, MemoryServer
+from otpy.election._memory import Memory, MemoryServer
 from otpy.terms.errors import StoreError
 
 MISSING = None

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import psycopg
 
-from otpy.election.postgres import Postgres
+from otpy.election._postgres import Postgres
 from tests.helpers import needs
 from tests.helpers.ports import free_port
 from tests.helpers.servers.certificates import certificate
