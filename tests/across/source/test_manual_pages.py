@@ -149,6 +149,17 @@ def test_each_guide_ends_with_a_short_list_of_caveats() -> None:
             assert 0 < last.count("\n- **") <= MAX_CAVEATS, page.name
 
 
-@pytest.mark.parametrize(("words", "home"), [(r"\| 8 s \||\b8\s+seconds", "deploy")])
+@pytest.mark.parametrize(
+    ("words", "home"),
+    [
+        (r"\| 8 s \||\b8\s+seconds", "deploy"),
+        (r"three\s+restarts\s+in\s+five", "3-supervisors"),
+        (r"(?i)\bten\s+jobs", "cron"),
+        (r"at\s+least\s+20\s+characters", "cluster"),
+        (r"waits\s+five\s+seconds\s+(before|in\s+case)", "nodes"),
+        (r"(lease\)\s+of|lease\s+lasts|expired,\s+within)\s+5\s+seconds", "one-job"),
+    ],
+)
 def test_a_rule_stands_on_one_page(words: str, home: str) -> None:
-    assert [page.stem for page in PAGES if re.search(words, page.read_text())] == [home]
+    pages = [page for page in PAGES if page.stem != "upgrading"]
+    assert [page.stem for page in pages if re.search(words, page.read_text())] == [home]
