@@ -1,59 +1,37 @@
 """Start processes anywhere in the cluster, and have them restarted elsewhere when a node ends.
 
 A horde is a supervisor that runs under the same name on every node, usually from
-``horde.child_spec(name=...)`` in your list of children. This module is for the children that you
-start yourself. For servers that start at their first request, use ``horde.call`` instead. The
-module corresponds to Elixir's ``Horde.DynamicSupervisor``.
+``horde.child_spec(name=...)``. This module is for the children that you start yourself with
+``start_child``, and corresponds to Elixir's ``Horde.DynamicSupervisor``. For servers that start at
+their first request, use ``horde.call`` instead.
 
-You can call ``start_child`` on any node, and the horde chooses the node on which the child runs. If
-that node ends, another node starts the child again, whatever the child's ``restart`` option says.
-``start_child`` returns once two nodes know of the child, and the horde forgets a child only if all
-nodes that know of it end.
+**Lost nodes.** If a node ends, or is unreachable for ``takeover_after`` seconds, another node
+starts its children again, whatever their ``restart`` option says. So in a long network split, both
+sides run all children. When the split heals, the horde stops the originals, which lose their state,
+and keeps the replacements.
 
-**Unreachable nodes.** A node counts as ended once it has been unreachable for ``takeover_after``
-seconds, so a connection that breaks for a moment moves no child. In a longer network split, both
-sides run all children. When the split heals, the horde stops the copy of each child that started
-first, and logs how many it has stopped. These stops do not count as restarts. The replacements
-remain, so the originals lose their state. The same happens when a frozen node returns.
-
-**A quorum.** If two copies of a child would do harm, give the horde ``quorum=[...]`` with a fixed
-list of your nodes' names. Children then run only on the side that has a majority of those nodes. A
-frozen node cannot stop its children even with a quorum, so they may run for a moment when it wakes
-up. If even that would do damage, give the job an election, and protect its writes with
-``election.fence`` or a fencing token.
+If two copies of a child would do harm, give the horde a ``quorum``. A frozen node cannot stop its
+children even then, so they may run for a moment when it wakes up. If that would do damage, give the
+job an election, and protect its writes with ``election.fence``.
 
 **Failures.** Only a failure of a child's very first start is raised in the caller. If a later start
-fails, or if the child crashes more than ``max_restarts`` times in ``max_seconds``, the horde
-restarts the child after growing pauses.
+fails, or if the child keeps crashing, the horde restarts it after growing pauses, and no other
+child is affected. The node reports this as ``horde_children_fail``, and ``failing_children`` lists
+such children.
 
-Suppose that a device is switched off, and the child that connects to it crashes again and again.
-The horde keeps restarting that child, with pauses of up to five seconds, and no other child is
-affected. The node reports this as ``horde_children_fail``, which you can see with ``otpy ls``. In
-code, ``horde.dynamic_supervisor.failing_children`` lists the failing children.
+**Moves.** When the horde stops gracefully on one node, the children of that node move, and can pass
+their state on with ``hand_off``. When a node joins, by default no child moves to it until you call
+``redistribute``.
 
-If you would rather have the horde stop trying, give it ``backoff=False``. It then restarts a child
-without pauses, and gives the child up after ``max_restarts``.
+**Names.** The names that a child takes in a ``horde.registry`` while it starts stay reserved while
+it moves or is unreachable. So ``start_child`` waits for the child instead of starting a second,
+empty one. If a process outside the horde takes such a name, the child waits for the name, and keeps
+its state.
 
-**Moves.** When the horde stops gracefully on one node, each child of that node moves as soon as the
-child has stopped. A child can pass its state on with ``hand_off``. The telemetry event
-``child_moved`` gives the reason for each move. When a node joins, by default no child moves to it
-until you call ``redistribute``.
-
-**Names.** While a child starts, the child and the processes below it may take names in a
-``horde.registry``. These names stay reserved while the child moves or is unreachable, so
-``start_child`` waits for the child instead of starting a second, empty one. A process outside the
-horde can still take a reserved name. The child then waits for the name, and keeps its state.
-
-**Deploys.** A node starts a child only if the node can decode the child's whole specification and
-handed-over state, including every field that does not have its default value. If no node can, the
-child waits with its state until the missing module is imported or a node with newer code joins. The
-nodes report this as ``horde_children_wait``.
-
-During a rolling deploy, start arguments, handed-over states and registry values travel between old
-and new code. They follow the same rules as any other value whose class changes. Suppose that your
-new release hands over an instance of a new class. An old node cannot decode that state, so it
-leaves the child to the new nodes. If you then roll back, the child has to wait. Its state exists
-only in memory, so keep at least one node up until you have deployed code that can read it.
+**Deploys.** A node starts a child only if it can decode the child's specification and handed-over
+state. If no node can, as after a rollback, the child waits, and the nodes report this as
+``horde_children_wait``. Its state exists only in memory, so keep at least one node up until you
+have deployed code that can read it.
 """
 
 from inspect import Signature
@@ -287,15 +265,13 @@ def _check_store(store: object) -> None:
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     """Return the child specification of a horde, to put in the list of children of every node.
 
-    A horde spreads servers over the nodes that run it. Most programs need only the first three
-    options. For example, this horde saves its servers in a database, and stops each server after
-    ten minutes without a request::
+    Most programs need only the first three options. For example, this horde saves its servers in a
+    database, and stops each server after ten minutes without a request::
 
         children = [horde.child_spec(name="orders", store="sqlite:///shop.db", idle_timeout=600)]
 
-    Give times in seconds or as a ``timedelta``. Below, a *server* is the server of a key, which you
-    reach with ``horde.call``. A *child* is either such a server or a process that you have started
-    with ``horde.dynamic_supervisor.start_child``.
+    Give times in seconds or as a ``timedelta``. Below, a *server* is the server of a key, and a
+    *child* is either such a server or a process from ``horde.dynamic_supervisor.start_child``.
 
     **The usual options**
 
@@ -304,144 +280,97 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
 
     ``store`` makes the servers durable. It is the URL of an SQLite, PostgreSQL or MySQL database,
     or a function that returns the URL. In Django, pass ``DatabaseStore()``. All nodes need the same
-    database. The horde saves the states in the table ``otpy_keys``, except for classes that have
-    their own ``save_state``. Without this option, states are kept only in memory. ``store=None`` is
-    refused, because it usually comes from a missing setting.
+    database. On each node, a horde uses at most two connections, and all hordes with the same
+    ``store`` use at most four.
 
-    The hordes of a node share their connections if they have the same URL, function or Django
-    alias. One horde uses at most two connections, and any number of them use at most four. A locked
-    row delays only its own server, and a request that hangs delays only its own horde. If the
-    requests of several hordes hang at once, the others may have to wait for them to time out.
-
-    ``idle_timeout`` stops a server that has had no call or cast for this long. The next request
-    starts the server again, but a state that was not saved is lost. By default, idle servers keep
-    running.
-
-    - A server keeps running while it has a pending ``process.send_after``, a ``timeout=`` in its
-      last result, an unanswered call whose caller still waits, a running saved task, or a watcher
-      (``horde.watch``).
-    - ``every=``, ``timer.send_interval``, a distant alarm, an ordinary ``Task`` and a saved task
-      that is waiting its turn do not keep a server running.
-    - However short the timeout is, a new server waits up to 30 seconds for the request that has
-      caused its start.
-    - The time without a request goes on counting when a server moves to another node, so idle
-      servers stop even if your workers are recycled more often. It starts again from zero if the
-      node is lost.
+    ``idle_timeout`` stops a server that has had no call or cast for this long, and a state that is
+    not saved is then lost. By default, idle servers keep running. A pending ``process.send_after``
+    or ``timeout=``, an unanswered call, a running saved task and a watcher all keep a server
+    running. ``every=``, ``timer.send_interval``, a distant alarm and an ordinary ``Task`` do not.
 
     ``max_running_keys`` limits the number of servers that this node keeps in memory. Above the
-    limit, the least recently used servers stop as if they were idle. Servers whose state is not
-    saved count towards the limit, but are never stopped for it. A node must be able to move all its
-    running servers within its time to stop, so set a limit such as 15,000 if you have many keys.
+    limit, the least recently used durable servers stop. A node must be able to move all its running
+    servers within its time to stop, so set a limit such as 15,000 if you have many keys.
 
     ``max_running_tasks`` is the number of saved tasks (``horde.start_task``) that this node runs at
-    a time. Further tasks wait their turn, as that function describes. Each running task may hold a
-    database connection, so you may want to give a function a lower limit with
-    ``horde.task_options``.
+    a time.
 
     ``save_interval`` trades safety for speed. By default, each reply waits until its change is
-    saved. With ``save_interval=5``, replies do not wait, and changes are saved within five seconds.
-    With ``float("inf")``, changes are saved only when the server stops.
-
-    A graceful stop within its deadline still loses nothing, but a kill loses the changes since the
-    last save. The introduction of ``otpy.horde`` lists what each kind of failure can lose. With a
-    ``save_interval``, you cannot use saved tasks, ``horde.tell`` or a ``request_id``.
+    saved. With ``save_interval=5``, replies do not wait, and a kill loses up to five seconds of
+    changes. With ``float("inf")``, changes are saved only when the server stops. The option rules
+    out saved tasks, ``horde.tell`` and ``request_id``.
 
     **When a node is lost**
 
     ``takeover_after`` is how long a node must be unreachable before the other nodes start its
-    children. Requests to those servers wait meanwhile. A frozen node counts as unreachable only
-    after the node option ``net_ticktime``, which is 10 seconds by default. Until then, some calls
-    to healthy nodes wait too, because the frozen node knows where their servers run.
+    children. A frozen node counts as unreachable only after ``net_ticktime``. Calls to its servers
+    wait meanwhile, and so do some calls to other keys, so keep your timeouts well above this time.
 
-    Calls to new keys can wait too, because the nodes have divided all possible keys between them.
-    For example, about half of them wait if one of two hosts is lost. So keep the timeouts of your
-    calls well above ``takeover_after``.
-
-    A horde with a ``store`` skips this wait if another node on the same host has seen that the lost
-    node's OS process has ended, as after a ``kill -9`` of one web worker. That needs Linux 5.3 or
-    later, and each container counts as a host of its own. The horde still waits if it has a
+    A horde with a ``store`` skips this wait if another node on the same Linux host has seen the
+    lost node's OS process end, as after a ``kill -9`` of one web worker. It still waits if it has a
     ``save_interval``, a ``quorum``, ``check_rows=False`` or a ``takeover_after`` above the default.
-    All children of the horde move early, including those of ``start_child`` and classes with
-    ``save_state``. The reads of such a class are not checked, so it may miss a save that the killed
-    node had sent but not yet confirmed. A saved task that was running on that node runs again only
-    after its lease of ten seconds.
 
     ``recover_keys`` says whether the other nodes restart the running servers of a lost node by
-    themselves. If the next request or alarm is soon enough, pass False. Other nodes then need not
-    know of each server, which saves memory. Classes with ``every=``, ``backoff=`` or
-    ``restart="transient"`` are restarted in either case. With False, the servers of a node that
-    stops gracefully start again in the background, at up to 1,000 a second.
+    themselves. If the next request or alarm is soon enough, pass False to save memory. Classes with
+    ``every=``, ``backoff=`` or ``restart="transient"`` are restarted in either case.
 
-    ``quorum`` is a fixed list of node names. By default, both sides of a long network split run
-    every child. With a quorum, children run only on nodes that reach more than half of the listed
-    nodes. The smaller side stops its children, and keeps their state in case the majority returns.
-    To leave time for that, the majority delays each takeover until ``takeover_after``,
-    ``net_ticktime`` and six more seconds have passed since it noticed the loss. With the defaults,
-    a takeover comes about 21 seconds after a kill, and about 30 seconds after a freeze.
+    ``quorum`` is a fixed list of node names. Children then run only on nodes that reach more than
+    half of the listed nodes. To let the smaller side stop its children, the majority delays each
+    takeover by ``net_ticktime`` and six more seconds.
 
     ``net_ticktime`` is used only for that delay. If you have changed the option of the same name in
     ``start_node``, give the horde the same value.
 
     **Tuning the saves**
 
-    ``check_rows`` guards against other programs that write to the same ``store``. Before each
-    message or batch of messages, a server checks the version of its row, and reloads the state if
-    another program has changed it. This costs a query each time, or at most one a second with a
-    ``save_interval``. If all programs that use the database form one cluster, you can pass False. A
-    server then checks only once after a network split or a freeze.
+    ``check_rows`` makes a server check before each message or batch of messages whether another
+    program has changed its row, and reload the state if so. This costs a query each time. If all
+    programs that use the database form one cluster, you can pass False.
 
     ``share_saves`` lets queued requests share one call of your ``save_state``, which then does not
     see every change. Pass True if that method writes the whole state. A ``store`` always shares
     saves.
 
     ``store_concurrency`` is the number of ``load_state`` and ``save_state`` calls that this node
-    runs at a time. A number that you pass is a strict limit, even if it is 16. The default is
-    flexible: a callback does not count while it waits in ``horde.call``, and more callbacks run if
-    a stop would otherwise miss its deadline.
+    runs at a time. A number that you pass is a strict limit, whereas the default is exceeded to
+    avoid a deadlock or to meet the deadline of a stop.
 
     **Where children run**
 
     ``process_redistribution`` says what happens when a node joins. With "passive", running children
     stay where they are. With "active", the children that belong on the new node move there.
 
-    ``distribution`` chooses the node of a child at every start, move and takeover. "hash" always
-    chooses the same node for the same specification, and "least_loaded" chooses the node with the
-    fewest children. You can also pass a function that takes the specification and the names of the
-    nodes, and returns one of the names.
+    ``distribution`` chooses the node of a child at every start and move. "hash" always chooses the
+    same node for the same specification, and "least_loaded" chooses the node with the fewest
+    children. You can also pass a function that takes the specification and the names of the nodes,
+    and returns one of the names.
 
     ``max_children`` limits the number of children on this node. The horde refuses a new child for a
-    full node, and sends a moving child to another node. If no node has room, the moving child waits
-    with its state, and the nodes report ``horde_children_unplaced``.
+    full node. A moving child goes to another node, or waits with its state if none has room.
 
-    With ``max_children``, or with a ``distribution`` other than "hash", all servers are *fully
-    replicated*: every node keeps a record of every server, which costs several times as much. A
-    server is also fully replicated if it has a name in a ``horde.registry``, or if its class
-    overrides ``child_spec``. Plan for at most 10,000 such servers on a node.
+    With ``max_children``, or a ``distribution`` other than "hash", every node keeps a full record
+    of every server, so plan for at most 10,000 servers on a node. The same goes for servers that
+    have a name in a ``horde.registry``, or whose class overrides ``child_spec``.
 
-    ``limit_moves`` can be False to apply this node's ``max_children`` only to new children, and not
-    to children that move or are taken over.
+    ``limit_moves`` can be False to apply ``max_children`` only to new children.
 
-    ``distribute_moves`` can be False to let ``distribution`` choose only a child's first node. The
-    hash then chooses all later nodes. Set it on all nodes.
+    ``distribute_moves`` can be False, on all nodes, to let ``distribution`` choose only a child's
+    first node. The hash then chooses the later ones.
 
-    ``hand_off_timeout`` is how long a moving child may take to finish its current callback. The
-    child gets as long again for ``hand_off``. After that, the horde shuts the child down as usual,
-    and logs the loss of its state. By default, the child has its ``shutdown`` time for both steps,
-    and is then killed. This option does not apply to the servers of keys.
+    ``hand_off_timeout`` is how long a moving child of ``start_child`` may take to finish its
+    current callback, and again to run ``hand_off``. After that, the child is shut down, and loses
+    its state. By default, it has its ``shutdown`` time for both steps, and is then killed.
 
     **Restarts**
 
-    ``max_restarts`` and ``max_seconds`` apply to each child separately. The horde restarts a child
-    at once up to ``max_restarts`` times in ``max_seconds``. After that, and after a failed start,
-    it pauses for 0.25 to 5 seconds before each restart.
+    ``max_restarts`` and ``max_seconds`` apply to each child separately. Beyond that limit, and
+    after a failed start, the horde pauses for 0.25 to 5 seconds before each restart.
 
-    ``backoff`` takes the same values as in a ``ChildSpec``, and applies to children that have no
-    ``backoff`` of their own. With a policy such as True, the horde pauses before every restart.
-    With False, it never pauses, and gives a child up after ``max_restarts``.
+    ``backoff`` is the default for children that have no ``backoff`` of their own. With a policy
+    such as True, the horde pauses before every restart. With False, it never pauses, and gives a
+    child up after ``max_restarts``.
 
-    **For code from Elixir**
-
-    ``strategy`` and ``members`` accept only their default values.
+    ``strategy`` and ``members`` exist for code from Elixir, and accept only their default values.
 
     Raises ``BadArgument`` if an option is unknown or ``name`` is missing. The values are checked
     when the horde starts.
@@ -479,22 +408,20 @@ def start_child(
 
     ``child`` is what ``dynamic_supervisor.start_child`` takes, such as ``(Device, "A7")``, and must
     be a sendable value. ``node`` chooses the node, but only for the child's first start. The horde
-    skips nodes that have not imported the child's module, such as the old nodes in a rolling
-    deploy. If the chosen node is lost during the start, another node repeats the start within the
-    same ``timeout``.
+    skips nodes that have not imported the child's module.
 
-    When this function returns, you can look up on this node the names that the child has taken in a
-    ``horde.registry``. If such a name belongs to another child that is moving or unreachable, the
-    function waits for that child to return, and then raises ``AlreadyStarted``. If the other child
-    keeps failing and has no handed-over state to lose, the new child replaces it.
+    When this function returns, two nodes know of the child, and you can look up the names that it
+    has taken in a ``horde.registry``. If such a name belongs to another child that is moving or
+    unreachable, the function waits for that child, and then raises ``AlreadyStarted``. If the other
+    child keeps failing and has no state to lose, the new child replaces it.
 
     Raises:
 
     - ``BadChildSpec`` or ``NotSendable`` if ``child`` is not valid or cannot be sent.
     - ``StartError`` if the start fails, or its subclass ``AlreadyStarted`` if the child's name is
       taken.
-    - ``ChildError`` with the reason "max_children", "not_a_member" or "quorum_not_met", or with
-      "shutting_down" if the horde is stopping on this node.
+    - ``ChildError`` with the reason "max_children", "not_a_member", "quorum_not_met" or
+      "shutting_down".
     - ``CallTimeout`` if the child has not started in time. The child will not start later.
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")

@@ -2,44 +2,32 @@
 
 Put ``horde.registry.child_spec(name="names")`` in the list of children of every node. A server can
 then have a name such as ``Via(horde.registry, ("names", "A7"))``, where "A7" is its *key* in the
-registry. A key can also carry a value. The module corresponds to Elixir's ``Horde.Registry``.
-
-Keys and values must be sendable values. If a value is a container, each read returns a new copy.
+registry. A key can also carry a value. Both must be sendable values. The module corresponds to
+Elixir's ``Horde.Registry``.
 
 **Lookups.** Every node has a copy of the registry, so a lookup never waits for another node. It
-leaves out processes that are known to have ended, and processes whose node is unreachable. Other
-processes may register the keys of an unreachable node. A key that nobody has taken leads to its old
-process again when the node returns.
+leaves out processes whose node is unreachable, and other processes may register their keys.
 
 **Conflicts.** If two nodes register the same key at the same time, the key has two holders until
-the nodes hear from each other. All nodes then choose the same winner. You can choose it yourself
-with the option ``resolve`` of ``start_link``. Otherwise the first of these rules that applies
-decides:
+the nodes hear from each other. Unless you pass ``resolve`` to ``start_link``, the first of these
+rules that applies then chooses the winner:
 
 - A child of a horde wins if it took the key while it started. Of two such children, the older child
   wins.
 - A process wins if it took the key over from an unreachable process.
-- A hash of the node and the key decides. Clocks and uptime play no part.
+- A hash of the node and the key decides.
 
-The loser receives one exit signal with the reason
-``("name_conflict", (key, value), registry, winner)``. If the loser was started with the key as its
-name, it ends even if it traps exits. An ordinary supervisor then restarts the loser as a standby,
-which waits for the name, and does not count that as a restart. A horde ends a losing child for
-good, and logs a warning.
+The loser receives one exit signal with the reason ``("name_conflict", (key, value), registry,
+winner)``. If it was started with the key as its name, it ends even if it traps exits. An ordinary
+supervisor then restarts it as a standby, which waits for the name, whereas a horde ends it for
+good.
 
-Under an ordinary supervisor, a child's first start still fails if the name is taken, so you cannot
-simply list the same child on every node. Use ``election=horde.Horde(...)`` for that.
+A child's first start still fails if the name is taken, so you cannot simply list the same child on
+every node. Use ``election=horde.Horde(...)`` for that.
 
-**Deploys.** An entry may contain a class that this node has not imported, for example because a
-node with newer code has registered it. This node then reports a problem, and tries to decode the
-entry again every second. Until that works:
-
-- The process can still be found by its name, and is still counted.
-- Reading the value raises ``DecodeError``. So does reading metadata with such a class.
-- ``select`` and ``keys`` leave the entry out.
-- Listeners get neither "register" nor "unregister" for the entry. The "register" message follows
-  once the entry can be decoded.
-- In a conflict over the key, ``resolve`` is not called, and the rules above decide.
+**Deploys.** An entry may contain a class that this node has not imported. Its process can still be
+found by name, but reading the value raises ``DecodeError``. Until the class is imported, ``select``
+and ``keys`` leave the entry out, and neither listeners nor ``resolve`` hear of it.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

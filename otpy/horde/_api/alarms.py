@@ -18,25 +18,20 @@ LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 def set_alarm(when: datetime | Seconds | None) -> None:
     """Set or replace the alarm of the current durable server, or clear it with None.
 
-    Call this in one of the server's callbacks. ``when`` is a delay, in seconds or as a timedelta,
-    or a datetime with a time zone. The alarm is saved in the same write as the state. You can call
-    this in ``init`` too: ``init`` runs at every start, but sets the alarm only for a server that
-    has not been saved yet.
+    ``when`` is a delay, in seconds or as a timedelta, or a datetime with a time zone. The alarm is
+    saved in the same write as the state. In ``init``, this function affects only a server that has
+    not been saved yet.
 
-    When the time comes, otpy starts the server if necessary, clears the alarm, and runs
-    ``handle_alarm(self, state)`` at least once. That method may return the same results as
-    ``handle_info``. For periodic work, set the next alarm there, because ``every=`` ticks only
-    while the server runs.
+    When the time comes by the node's clock, otpy starts the server if necessary, clears the alarm,
+    and runs ``handle_alarm(self, state)``. For periodic work, set the next alarm there, because
+    ``every=`` ticks only while the server runs.
 
     If the method raises or its node dies, its changes are undone, and it runs again after a pause
     that grows from one second to five minutes. From the third attempt on, the nodes report this as
-    ``horde_alarms``. otpy records each attempt before it begins, so alarms wait while the database
-    is down.
+    ``horde_alarms``.
 
-    An alarm can be late, and a request may then be handled first. So if a deadline is strict, check
-    it in your request methods too. For example, a node that has just started fires no alarms until
-    it has met another node of the horde, or five seconds have passed. An alarm also waits until the
-    nodes have imported its class. Alarms follow the node's clock, not the database's.
+    An alarm can be late, for example while the database is down or a node starts, and a request may
+    then be handled first. So if a deadline is strict, check it in your request methods too.
 
     Raises ``BadArgument``, for example outside a callback of a server that ``store=`` saves.
     """

@@ -83,77 +83,42 @@ def call(
 
     ``horde`` is the name that you gave to ``child_spec``, and ``child`` is a ``GenServer`` class
     and a key. If that server is not running, it starts on a node of the horde, with the key as the
-    argument of ``init``. If it is moving or out of reach, the call waits. A request that arrives
-    just as an idle process stops goes to the next process.
+    argument of ``init``. If it is moving or out of reach, the call waits. The calls and casts of
+    one sender arrive in order, and none is handled twice.
 
     The calling node need not run the horde itself, but a hidden node must first connect to one that
     does. In a coroutine, write ``await aio.horde.call(...)``. From one durable server to another,
-    prefer ``tell``: two servers that call each other can deadlock, and a call can fail while the
-    whole cluster stops.
+    prefer ``tell``, because two servers that call each other can deadlock.
 
-    **Keys.** A key is a str, an int, bytes, a UUID, None, or a tuple of these. As in a dict, equal
-    values are the same key, so ``7`` and ``"7"`` are different, and so are a UUID and its string.
-    Since they usually mean the same thing, a horde with ``store=`` refuses to start a new server
-    for one of them if the other has a saved state. This also holds for the parts of a tuple. For a
-    string or integer enum, one of Django's choices or a named tuple, ``init`` gets the plain value.
-    For ``True`` or ``1.0`` it gets 1. The class's module and name are part of a server's identity,
-    even without a store, so rename or move the class only with ``formerly``.
-
-    **Order.** The calls and casts of one sender arrive in order, even during a move. No request is
-    handled twice, because otpy sends it again only if no process can have handled it. A durable
-    server handles its queued requests as a batch and saves them together, so a reply may wait for
-    later requests. A reply with ``continue_=`` ends the batch.
+    **Keys.** A key is a str, an int, bytes, a UUID, None, or a tuple of these. ``7`` and ``"7"``
+    are different keys, and so are a UUID and its string, but a horde with ``store=`` refuses to
+    start one if the other has a saved state. The class's module and name are part of a server's
+    identity, so rename or move the class only with ``formerly``.
 
     **Repeating a call.** A durable server handles a request with a ``request_id`` only once. This
     needs a horde with ``store=``, without a ``save_interval`` or ``save_state``.
 
     - Each server has its own ids. For at least 24 hours, a repeat gets the first reply or declared
       exception, even if the server has been deleted.
-    - A node whose clock is wrong can lengthen those 24 hours, but cannot shorten them, because the
-      database's clock must agree. SQLite has only the clock of its host, so setting that clock
-      forward does shorten them.
-    - A different request with the same id raises ``RequestIdReused``. Even the order of a dict's
-      items counts as a difference.
-    - Within ``timeout``, otpy repeats the call for you if the server moves, or if another program
-      has saved the same server first. After the loss of a node it does so only once, because the
-      request itself may have killed that node.
-    - If the save is refused, for example because the database rejects the server's ``Row``, the
-      method runs up to four times before the call raises ``MaybeHandled``. So the call can still
-      succeed if the parent of a foreign key is committed a moment late. Each run starts from the
-      saved state, but effects outside the state are repeated, so use ``start_task`` for those.
+    - A different request with the same id raises ``RequestIdReused``.
     - A repeat raises ``MaybeHandled`` if the first reply was never given, is not sendable or
       exceeds 2 MiB.
-    - A new server saves its first state before it handles such a call, so even a failed call may
-      leave a row.
-    - An id takes about 700 bytes in the database, so 100 such calls a second keep about 6 GB there.
+    - Within ``timeout``, otpy repeats the call for you if the server moves, its node is lost or its
+      save is refused. Only one run is saved, but effects outside the state are repeated, so use
+      ``start_task`` for those.
+    - An id takes about 700 bytes in the database.
 
-    **Copies.** The reply is copied even within one node, and so is the request to a durable server,
-    unless they are immutable or cannot be sent. Plain messages and casts to its pid are not copied.
-    Neither is a constant that is the whole reply, or whose class has ``eq=False``. An object counts
-    as a constant if it is an attribute of its class, of that class's module or of the server's
-    module.
-
-    A new durable server also starts with a copy of the state from ``init``, so ``Ok(EMPTY)`` shares
-    no data. If ``init`` keeps a reference to that state in ``self`` or ``continue_``, the start
-    fails. A thread or a global variable to which ``init`` has given the state keeps the original,
-    so do that in ``handle_continue``. For an ``init`` that needs the real state, see
-    ``handed_over``.
-
-    A constant that enters the state later is copied too, as after ``Reply(None, EMPTY)`` or
-    ``cart.items = NO_ITEMS``. That happens when the method has returned, so do not change the
-    constant in the same method. otpy lists the constants of your modules and classes when a class's
-    first server starts. It misses a value that you create later, unless that is the result of a
-    cached function without parameters. Inside a state, a constant with ``eq=False`` keeps its
-    identity.
+    **Copies.** The reply is copied even within one node, and so is the request to a durable server.
+    A durable server also gets its own copy of the state from ``init``, and of a constant that a
+    method puts into the state, as in ``cart.items = NO_ITEMS``. That happens when the method has
+    returned, so do not change the constant in the same method.
 
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
-    crashed, lost its connection or did not reply within ``timeout``. That includes a server that
-    moves while it still owes you a later reply. After all other errors of otpy, the request was not
-    handled, and you can send it again:
+    crashed, lost its connection or did not reply within ``timeout``. After all other errors of
+    otpy, the request was not handled, and you can send it again:
 
     - ``NotHandled``, which is also a ``CallTimeout`` if no process was found in time.
-    - ``StartError``, if ``init`` has failed or the saved state cannot be read. In the second case,
-      deploy code that can read it, or use ``delete``.
+    - ``StartError``, if ``init`` has failed or the saved state cannot be read.
     - ``ChildError("max_children")``, ``BadArgument`` and ``NotSendable``.
     - ``NotRegistered``, if the node has no cluster and does not run the horde.
     - ``WouldBlockLoop``, in a coroutine.
@@ -239,22 +204,13 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     """Send a request to the server of a key, without waiting for a reply.
 
     The arguments are those of ``call``, and the server starts if it is not running. Your node keeps
-    the request until a process has taken it, so a move neither loses it nor changes the order of
-    your casts and calls. A cast is dropped and logged in three cases: its receiver was lost and may
-    have handled it, no receiver has started within five minutes, or your node has stopped first.
+    the request until a process has taken it, so a move does not lose it. A cast is dropped and
+    logged in three cases: its receiver was lost and may have handled it, no receiver has started
+    within five minutes, or your node has stopped first.
 
-    To limit the waiting casts, give the class a ``max_queue``. Each node then keeps at most that
-    many casts for a server, also while the server starts or moves. The option ``overflow`` says
-    what happens to one more, as in ``process.limit_mailbox``:
-
-    - "wait": the sender waits. In a coroutine, write ``await aio.sending(horde.cast, ...)``.
-    - "refuse": the cast is dropped, and this node's calls to the server raise ``NotHandled``.
-    - "drop_oldest": the oldest cast that has not left the node is dropped. A tenth of
-      ``max_queue``, rounded up, is sent ahead and can no longer be dropped there.
-    - "exit": as "refuse", and the process ends unless it is moving. The node then drops its casts.
-
-    If the process sets its limit at run time, your node applies that limit only after it has had an
-    answer from the process.
+    If the class has a ``max_queue``, each node keeps at most that many casts for a server. Its
+    ``overflow`` says what happens to one more, as in ``process.limit_mailbox``. With "wait", write
+    ``await aio.sending(horde.cast, ...)`` in a coroutine.
 
     Raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a cluster, and
     ``Busy`` where a coroutine would have to wait.
@@ -288,22 +244,16 @@ def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
 def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     """Remove a server with its saved state and alarm, once it has handled your earlier requests.
 
-    The server's process removes the row, runs ``terminate``, and ends with
-    ``("shutdown", "deleted")``. A saved server that is not running starts for this purpose. If your
-    code raises meanwhile, the row is removed all the same. The next request with that key begins
-    with a new state.
-
-    Deleting a server drops its saved tasks, and logs them. The replies to calls with a
-    ``request_id`` stay until their ids expire.
+    The server's process removes the row, runs ``terminate``, and ends with ``("shutdown",
+    "deleted")``. A saved server that is not running starts for this purpose. If your code raises
+    meanwhile, the row is removed all the same. Saved tasks are dropped and logged. The next request
+    with that key begins with a new state.
 
     A callback may delete its own server. That takes effect when the callback has returned, and the
-    saved tasks that are due have ended. Until then the server handles only calls from the processes
-    of those tasks, and other requests wait, even if a task fails and is kept. A deleted server
-    cannot act on a refusal, so after ``tell``, delete it only in the ``then`` method.
+    saved tasks that are due have ended. A deleted server cannot act on a refusal, so after
+    ``tell``, delete it only in the ``then`` method.
 
-    If you delete a server while its node is cut off, the other side may restart it. That can happen
-    if it was first saved less than a second before, or if it is fully replicated (see
-    ``child_spec``).
+    If you delete a server during a network split, the other side may start it again.
 
     Raises the errors of ``stop``, ``StoreError``, and ``BadArgument`` for a class with
     ``save_state``.

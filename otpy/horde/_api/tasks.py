@@ -65,92 +65,48 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
 
         horde.start_task(charge, card, cents, then=Order.paid, on_error=Order.not_paid)
 
-    Call this in one of the server's callbacks. It returns at once, so it needs no ``await``. If the
-    callback crashes, the task is dropped with its other changes. In ``init``, it adds a task only
-    to a server that has not been saved yet. The horde needs ``store=``, without a ``save_interval``
-    or ``save_state``.
+    Call this in one of the server's callbacks. It returns at once. If the callback crashes, the
+    task is dropped with its other changes. In ``init``, it adds a task only to a server that has
+    not been saved yet. The horde needs ``store=``, without a ``save_interval`` or ``save_state``.
 
     **The function.** ``function(*args)`` starts after the save, or at ``after``, which is a delay
-    or a datetime with a time zone. It runs in a process of its own, and may block or be
-    ``async def``. In an async function, use ``aio.blocking`` instead of ``asyncio.to_thread``,
-    whose thread would hold up the stop of the node. The function must belong to a module that the
-    nodes import, and the arguments must be sendable. Use ``functools.partial`` for keyword
-    arguments. The function gets copies of its arguments, so changing them does not change the
-    state. Return a result to ``then`` instead.
+    or a datetime with a time zone. It runs in a process of its own, and may block or be ``async
+    def``. It must belong to a module that the nodes import, and gets copies of its arguments, which
+    must be sendable. Use ``functools.partial`` for keyword arguments. In an async function, use
+    ``aio.blocking`` instead of ``asyncio.to_thread``, whose thread would hold up a stop.
 
-    The function runs at least once; ``task_options`` sets its time limit and its retries. Two
-    attempts can overlap after a timeout, a move or a network split, because a thread cannot be
-    stopped at once. A task also fails if its node dies during 10 attempts in a row.
+    The function runs at least once, and two attempts can overlap after a timeout, a move or a
+    network split. ``task_options`` sets its time limit and its retries. A task also fails if its
+    node dies during 10 attempts in a row.
 
     **Timers.** In place of a function you can pass a request to the same server, as in
     ``horde.start_task(Order.close(), after=900)``.
 
     **The outcome.** ``then`` and ``on_error`` are request methods of the same server. ``then`` gets
-    the result, or ``on_error`` gets the last exception. With ``functools.partial`` you can give
-    them further arguments, which come before the outcome. The method may be called again after a
-    crash, but its changes to the state count exactly once.
-
-    Return plain data, because a result that cannot be saved makes the function run again whenever
-    ``then`` crashes. An exception may have an attribute that cannot be saved, such as the response
-    of an HTTP error. That attribute is missing if the server restarts before ``on_error`` runs.
+    the result, or ``on_error`` gets the last exception, after any arguments from
+    ``functools.partial``. The method may be called again after a crash, but its changes to the
+    state count exactly once. Return plain data, because a result that cannot be saved makes the
+    function run again whenever ``then`` crashes.
 
     **Tasks that are kept.** In three cases otpy keeps a task, and reports this as ``horde_tasks``:
 
     - The task has failed, and has no ``on_error``.
     - Its ``then`` or ``on_error`` has crashed 10 times.
-    - You have deployed code that lacks the function, or does not accept the saved arguments. The
-      task then waits for code that can run it. So give each new parameter a default, and rename a
-      function or method only with ``formerly``. otpy cannot check the arguments of a function that
-      a decorator has wrapped, so there a mismatch is an ordinary ``TypeError``, which reaches
-      ``on_error``.
+    - The deployed code lacks the function, or does not accept the saved arguments. So give each new
+      parameter a default, and rename a function or method only with ``formerly``.
 
-    **Waiting for a turn.** When a node runs ``max_running_tasks`` functions, further tasks wait in
-    one queue for each function. The functions take turns, and so do the servers. So a payment waits
-    for one mail to be sent, and not for the whole newsletter, and one server's burst of tasks does
-    not hold up the other servers. An interrupted task joins the end of its queue. The due tasks of
-    one server begin in the order in which you added them, unless a function's ``concurrency`` holds
-    one back. A retry does not keep its place, so use [an outbox](../outbox.md) for work that must
-    stay in order. The node logs a warning when a task is a minute overdue.
+    **Order.** The due tasks of one server begin in the order in which you added them, unless a
+    function's ``concurrency`` holds one back. A retry does not keep its place, so use [an
+    outbox](../outbox.md) for work that must stay in order.
 
-    A waiting task needs no process, so ``idle_timeout`` and ``max_running_keys`` may stop its
-    server, which starts again when the task's turn comes, or earlier for an alarm or a timer. Every
-    node keeps a record of about 2 kB for each server whose tasks wait.
-
-    An attempt that otpy has killed may still block its thread. While a function has
-    ``max_running_tasks`` such attempts, its further tasks wait.
-
-    **In a graceful stop,** running tasks get the program's deadline less what must follow them.
-    otpy keeps up to 3.5 s for the horde itself, so tasks get 4.5 of the 8 s of ``otpy run``. It
-    keeps more for the servers that stop after the horde, namely the ``shutdown`` time of each one
-    that has casts to handle, a ``terminate`` or ``every=``. Tasks always get a quarter of the
-    deadline, however. Their time begins when the children begin to stop, after any ``--drain``, and
-    all hordes share it. A task that does not finish runs again on the next node, and the
-    interrupted attempt does not count. Durable servers then get up to a second to handle the casts
-    that the task has already sent.
-
-    Meanwhile a durable server still answers calls, and runs its timers, ``then`` and ``on_error``.
-    It leaves further task functions to the next node, with one exception. A child that stops before
-    the horde, such as a web server, may be waiting for the result of a task. So until it is the
-    horde's turn to stop, a server still begins tasks if it owes a reply, or has had a request
-    during the stop. If the shared time is nearly over, such a task still gets a quarter of the
-    deadline, but at most half of the time that is left for the horde.
-
-    The ``timeout`` of ``supervisor.stop`` and a ``shutdown=`` in the horde's child spec count as
-    deadlines too. If the stop has none, as in ``supervisor.stop(tree)``, tasks get 2 s. They get no
-    more when a supervisor restarts the horde along with a sibling.
-
-    These times are only the default. A function can ask for its own time with the option
-    ``shutdown`` of ``horde.task_options``.
-
-    otpy does not wait for tasks if a tree ends without being asked to stop: at the end of a script,
-    by an exit signal, through ``auto_shutdown`` or with a lost leadership. Nor does it wait in the
-    cleanup after a test, or when a server moves because of ``redistribute`` or
-    ``process_redistribution="active"``.
+    **In a graceful stop,** running tasks get the time that the
+    [deadline](../deploy.md#saved-tasks-in-a-stop) can spare, which is at least a quarter of it.
+    Without a deadline, as in ``supervisor.stop(tree)``, they get 2 s. They get no time at the end
+    of a script, after a lost leadership or in a redistribution. A task that does not finish runs
+    again on the next node, and the interrupted attempt does not count.
 
     **Limits.** A server can have 1,000 pending tasks, timers and requests from ``tell``, with 1 MiB
-    of arguments in all. Each step saves all of them again, so aim for tens. For example, a server
-    with 100 small timers writes about 3 MB until the last has fired, and a server with 1,000 writes
-    about 260 MB.
+    of arguments in all. Each step saves all of them again, so aim for tens.
 
     Raises ``TooManyTasks``, ``BadArgument`` and ``NotSendable``.
     """
@@ -231,28 +187,19 @@ def tell(
 
     The request survives a crash of either server, unlike a cast or Pykka's ``tell``. The receiver
     handles it exactly once, as a call, and after anything that the same sender has told it before.
-    Neither server waits for the other, so this needs no ``await``. Each node sends about 100 such
-    requests to one receiver at a time.
+    Neither server waits for the other.
 
     ``then`` gets the reply, and ``on_error`` gets an exception that the receiver's method has
     declared with ``raises=``. They work as in ``start_task``, whose conditions and limits apply
     here too.
 
-    A request that crashes its receiver is retried like a task, and holds up the sender's later
-    requests to that receiver. The same happens while the receiver is waiting to delete itself. When
-    otpy gives up, ``on_error`` gets ``TaskFailed``, which means that the request has not been
-    handled and never will be.
-
-    If the receiver's save is refused, for example because the database rejects its ``Row``, the
-    method runs up to four times in each attempt, as in a ``call`` with a ``request_id``. At most
-    one run is saved, but effects outside the state are repeated.
+    A request that crashes its receiver, or during which the receiver's node is lost, is retried
+    like a task. It holds up the sender's later requests to that receiver meanwhile, and its effects
+    outside the state are repeated. When otpy gives up, ``on_error`` gets ``TaskFailed``, which
+    means that the request has not been handled and never will be.
 
     If the receiver cannot be reached, does not start or lacks the method, otpy keeps trying, and
     reports this as ``horde_tasks``.
-
-    If the receiver's node is lost before it answers, the request may be what has killed it, for
-    example by exhausting the memory. So the request is repeated only after a pause that grows from
-    ten seconds to five minutes. After ten such losses in a row, it fails with ``TaskFailed``.
 
     Raises the errors of ``start_task``, and ``NotRegistered`` on a node without a cluster.
     """
@@ -304,16 +251,12 @@ def cancel_task(id: str | None) -> bool:
 def task_id() -> str:
     """Return the id of the saved task that calls this, which is the same in all of its attempts.
 
-    You can call this in any code that the task runs, such as the tool of an agent.
-
     Give the id to other services as an idempotency key. A key that you make from your own data,
     such as the number of an order, is safer still, because it also covers a second task for the
     same order.
 
     If ``then``, ``on_error``, a timer or a request from ``tell`` has started the task, the id even
-    survives the restore of an earlier backup. That step then runs again, and the same function with
-    the same arguments gets the same id. Tasks that ``init``, an alarm, a cast or a call starts have
-    random ids, even if the call has a ``request_id``.
+    survives the restore of an earlier backup. Other tasks have random ids.
 
     Raises ``BadArgument`` outside a saved task.
     """

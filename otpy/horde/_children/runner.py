@@ -429,16 +429,8 @@ def handed_over(default: Any = None) -> Any:
     or loaded from the database. Once you have called ``handed_over``, the server starts with
     whatever ``init`` returns. So return this state, or a state that you build from it.
 
-    If the first state of a new durable server contains an object of the server's class or module,
-    such as the list ``CURRENCIES`` below, the whole state is copied, even after ``handed_over``.
-    Otherwise two servers would share that object. A listener that got the state in ``init`` would
-    thus change the original, which is never saved. Give it the real state in ``handle_continue``::
-
-        def init(self, customer):
-            return Ok(horde.handed_over(Money(CURRENCIES)), continue_=customer)
-
-        def handle_continue(self, customer, money):
-            ON_REFUND[customer] = money.note_refund
+    A new durable server may start with a copy of the state from ``init``. So if a thread or a
+    listener needs the state, give it out in ``handle_continue``.
     """
     me = current()
     if isinstance(me.server, ChildLoop):

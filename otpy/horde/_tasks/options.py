@@ -123,32 +123,18 @@ def task_options(
       attempts.
     - ``concurrency``: how many attempts of this function may run at once on each node, in all
       hordes together. An attempt that has timed out counts until its thread has really ended.
-    - ``shutdown``: how long a graceful stop waits for the function, instead of the time that
-      ``horde.start_task`` describes. Use 0 for a function that is not worth waiting for.
+    - ``shutdown``: how long a graceful stop waits for the function, from 0 to ``"infinity"``. The
+      [deadline of the stop](../deploy.md#stopping) still applies, less up to 1.5 seconds. The horde
+      begins no further task meanwhile, so the function must not wait for one.
 
-    The time of ``shutdown`` counts from the beginning of the stop, or from the start of a function
-    that begins during the stop. With ``"infinity"``, only ``timeout`` and the
-    [deadline of the stop](../deploy.md#stopping) limit the wait. That deadline always applies, less
-    up to 1.5 seconds in which the horde saves the result and hands its servers over. If it cuts the
-    function short, a warning names the option that raises it, and the task runs again on the next
-    node. The children before the horde in your list stop after this wait, so leave time for them.
-
-    While a horde waits for the function, it begins no further task on this node. So the function
-    must not wait for the result of another saved task, or it will run out of time and begin again.
+    The policies see the number of the attempt, its outcome and the time since the first attempt.
+    They may be async, but must not block.
 
     otpy logs every failed attempt as a warning, with its traceback. If a failure is too ordinary
     for that, such as a declined card, catch the exception and return a result that says so.
 
-    A ``concurrency`` below the horde's ``max_running_tasks`` also leaves room for other functions.
-    For example, your payments go on while the mail server hangs.
-
-    The policies see the number of the attempt, its outcome and the time since the first attempt.
-    That time leaves out the task's waits for a turn on its present node. A policy may be async, as
-    those of ``tenacity.asyncio`` are, but must not block.
-
     You can also put this decorator below ``@gen_server.request``. The three policies then decide
-    how a request from ``horde.tell`` is retried when it crashes that method, and the other options
-    have no effect.
+    how a request from ``horde.tell`` is retried when it crashes that method.
 
     Raises ``BadArgument``.
     """
