@@ -316,7 +316,7 @@ def current() -> "Process":
 
         return implicit_process()
     if not proc.alive:
-        if proc.has_left_block and in_task() is not proc:
+        if proc.may_send and in_task() is not proc:
             return current()  # the block has ended on another thread since the search above
         proc.raise_dead()
     return proc

@@ -70,7 +70,7 @@ def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
         caller.take_reply(from_.tag, ok, value)
     elif isinstance(caller, LockedProcess) and caller.direct:
         with me.sending:
-            if not me.alive and not me.has_left_block:
+            if not me.may_send:
                 me.raise_dead()
             caller.submit_reply(from_.tag, ok, value)
     elif caller is not None or not node.is_here(pid):
@@ -109,7 +109,7 @@ def send_from(me: Process, dest: Pid | Ref | At, message: Any) -> None:
     """Send a message of the current process, on this node or to another."""
     node = me.node
     proc = node.procs.get(dest)  # type: ignore[arg-type]  # a ``Ref`` or ``At`` is not found
-    if not me.alive and not me.has_left_block:
+    if not me.may_send:
         me.raise_dead()
     if proc is None:
         is_here = dest.node == node.name or dest.node == node.original_identity.node  # inlined
@@ -262,7 +262,7 @@ class Delivery:
         THREAD.pending_signals = pending
         try:
             with me.send_lock:
-                if not me.alive and not me.has_left_block:
+                if not me.may_send:
                     me.raise_dead()
                 self.signal(signal)
         finally:
@@ -331,7 +331,7 @@ class Delivery:
             router.stream(me.pid, dest, cast, body)
         else:
             with me.send_lock:
-                if not me.alive and not me.has_left_block:
+                if not me.may_send:
                     me.raise_dead()
                 router.stream_from_thread(me.pid, dest, cast, body)
 
@@ -351,7 +351,7 @@ class Delivery:
             proc.limit.send(me, item)
         elif isinstance(me, LockedProcess):
             with me.send_lock:
-                if not me.alive and not me.has_left_block:
+                if not me.may_send:
                     me.raise_dead()
                 proc.put(item)
         else:
@@ -360,7 +360,7 @@ class Delivery:
     def put_to_all(self, me: Process, procs: Iterable[Process], item: Any) -> None:
         """Put one item of the current process into many mailboxes on this node."""
         with me.sending:
-            if not me.alive and not me.has_left_block:
+            if not me.may_send:
                 me.raise_dead()
             limited = put_to_all(procs, item)
         for proc in limited:

@@ -185,7 +185,7 @@ class Limit:
         if counts and not self._reserve():
             if self.overflow != "wait":
                 self._refuse(item)
-                if not me.alive and not me.has_left_block:
+                if not me.may_send:
                     me.raise_dead()
                 if issubclass(type_of(item), Call) and me.turn_is_over():
                     me.yield_now()  # or a caller that retries would starve the server
@@ -195,7 +195,7 @@ class Limit:
             elif not self._wait(me, deadline):
                 return
         with me.sending:
-            if not me.alive and not me.has_left_block:
+            if not me.may_send:
                 lost = None
             elif counts:
                 lost = self._enter(item, me)

@@ -446,6 +446,7 @@ class Process:
         "limit",
         "links",
         "mailbox",
+        "may_send",
         "monitored_by",
         "monitors",
         "name",
@@ -476,9 +477,7 @@ class Process:
     sending: AbstractContextManager[Any] = nullcontext()
     body_over = True  # True if no thread or task of its own runs its code
     is_task = False
-    # True for the process of an ``aio.attached()`` block that has ended without being killed. The
-    # block's threads go on, so a send that one of them has begun as this process is completed.
-    has_left_block = False
+    has_left_block = False  # True once its ``aio.attached()`` block has ended without a kill
     os_process: "OsProcess | None" = None  # the OS process that runs its code
     undo: Undo | None = None  # if set, each receive adds the step that returns its message
 
@@ -490,6 +489,9 @@ class Process:
         self.sched: Scheduler | None = None
         self.server: LoopInterface | None = None
         self.alive = True
+        # Senders check this instead of ``alive``. It stays True after an ``aio.attached()`` block,
+        # because the block's threads go on, and one of them may be in the middle of a send.
+        self.may_send = True
         self.reason: Any = None
         self.ending = NOT_ENDING
         # The lingering work of a dead process that also waits for this one's code.
@@ -1107,8 +1109,9 @@ class Process:
         """
         if not self.alive:
             return None
-        self.alive = False
         self.reason = reason
+        self.may_send = self.has_left_block
+        self.alive = False
         if self.mailbox or self.held:
             # An isolated process appears to exit by itself when its OS process is killed.
             may_be_killed = is_kill or is_by_signal or self.os_process is not None

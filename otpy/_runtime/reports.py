@@ -18,7 +18,7 @@ from otpy._runtime.logger import LOG_THREAD, Logger, logger
 from otpy._runtime.mailbox import queue_length, queued
 from otpy._runtime.marks import uninterrupted
 from otpy._runtime.process_state import NO_LOOP, Process, behaviour_of
-from otpy._runtime.signal_handlers import raise_if_from_handler
+from otpy._runtime.signal_handlers import own
 from otpy._runtime.source_lines import Steps, drop_old_raises, places, steps_of
 from otpy.terms._advice import ENDED_WITH_BLOCK
 from otpy.terms.errors import CallExit, ProcessExit
@@ -145,8 +145,7 @@ def exact_name(fn: Any) -> str:
             return f"{function_name(fn.__self__)}.{fn.__name__}"
         name = getattr(fn, "__qualname__", None) or shown(fn)
         return f"{getattr(fn, '__module__', '?')}.{name}"
-    except BaseException as error:  # noqa: BLE001 - a callable may be an object with user code
-        raise_if_from_handler(error)
+    except own(BaseException):  # a callable may be an object with user code
         return shown(fn)
 
 

@@ -57,18 +57,22 @@ def finish_first[T](fn: Callable[[], T]) -> T:
     return result
 
 
-def raise_if_from_handler(error: BaseException) -> None:
-    """Raise a caught exception again if a signal handler has raised it, or the one it replaces.
+def own[E: BaseException](*kinds: type[E]) -> tuple[type[E], ...]:
+    """Let the exceptions of signal handlers pass a clause such as ``except own(OSError)``.
 
-    Call this before you take an exception for a failure of your own work. A handler may raise any
-    class, and the usual ``TimeoutError`` is even an ``OSError``.
+    A handler may raise any class, and the usual ``TimeoutError`` is even an ``OSError``. If other
+    code has replaced a handler's exception by one of ``kinds``, the handler's is raised again.
     """
+    error = sys.exception()
+    if not isinstance(error, kinds):
+        return kinds
     one: BaseException | None = error
     while one is not None:
         frames = [frame for frame, _ in walk_tb(one.__traceback__)]
         if any(_is_handler(frame, caller) for caller, frame in pairwise(frames)):
             raise one
         one = one.__context__ if one.__suppress_context__ else None
+    return kinds
 
 
 def is_in_handler(above: str) -> bool:

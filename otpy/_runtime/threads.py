@@ -191,10 +191,10 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
     """
     THREAD.at = target
     with target.lock:
-        if (me.alive or me.has_left_block) and target.alive:
+        if me.may_send and target.alive:
             target.append(item)
             return True
-    if not me.alive and not me.has_left_block:
+    if not me.may_send:
         me.raise_dead()
     return False
 

@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from otpy._distribution.codec import DecodeError
-from otpy._runtime.signal_handlers import raise_if_from_handler
+from otpy._runtime.signal_handlers import own
 from otpy.peer._context import trace
 from otpy.peer._conversation import (
     ABANDONED,
@@ -52,7 +52,7 @@ class Access:
 
     pid: Pid | None = None
     loan: "Loan | None" = None  # while another thread has that right
-    spare: "ChildEnd | None" = None  # for handlers that find this one unavailable
+    spare: "ChildEnd | None" = None  # for signal handlers, while this one is unavailable
 
     def value(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Any:
         """Return the value of the answer to a request, or raise its exception."""
@@ -93,7 +93,7 @@ class Loan(Access):
         self.pid = lender.pid
         self.is_over = False
         self._has_asked = False
-        self.uses = 0  # raised before ``is_over`` is read, so that one side sees the other
+        self.uses = 0  # incremented before ``is_over`` is read, so that the lender sees a use
 
     def cancel(self) -> None:
         if self.uses:
@@ -133,20 +133,20 @@ class ChildEnd(Conversation, Access):
         self._number = number
         self._numbers = itertools.count(IDLE + 1)
         self._waits: tuple[int, ...] = ()  # the open requests, from the outermost on
-        self._outcomes: dict[int, bool] = {}  # not yet reported; True for a delivered answer
-        self._is_busy = False  # True while any further use comes from a handler or a destructor
+        self._outcomes: dict[int, bool] = {}  # unreported requests; True if the answer arrived
+        self._is_busy = False  # True inside this class, where only a handler can call it again
         self._cancellable: int | None = None  # the request whose answer is awaited right now
         self._is_idle = False  # True between two requests of the parent
 
     def is_available(self) -> bool:
         if self.loan is not None and not super().is_available():
             return False
-        # If it is idle and has no server, its process has ended or has yet to begin.
+        # Between two requests, only a server has a process in the parent that could answer.
         return self.has_server or not self._is_idle
 
     def value(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Any:
         number = next(self._numbers)
-        interrupts = self._is_busy
+        is_nested = self._is_busy
         outer = self._waits
         is_delivered = False
         try:
@@ -154,9 +154,9 @@ class ChildEnd(Conversation, Access):
             self._waits = (*outer, number)
             if self.side.dropped:
                 self.wire.post((NOTE, "dropped", self.side.take_dropped()))
-            self._send((ASK, what, trace(), *fields), number, value, interrupts)
+            self._send((ASK, what, trace(), *fields), number, value, is_nested)
             frame, raised = self._await(number)
-            self._is_busy = interrupts
+            self._is_busy = is_nested
             result, error = self._opened(frame, raised)
             is_delivered = True
         finally:
@@ -167,8 +167,8 @@ class ChildEnd(Conversation, Access):
                     self._is_busy = True
                     self._report_interruption()
             finally:
-                self._is_busy = interrupts
-                self.wire.is_disturbed = interrupts
+                self._is_busy = is_nested
+                self.wire.is_disturbed = is_nested
         if error is None:
             return result
         try:
@@ -187,7 +187,7 @@ class ChildEnd(Conversation, Access):
             return None, raised
         try:
             value = self.side.open(self, frame.value)
-        except DecodeError as error:  # delivered, or an unreadable message would block the mailbox
+        except DecodeError as error:  # it counts as delivered, or it would block the mailbox
             return None, error
         return (value, None) if kind == RETURN else (None, rebuilt(*value))
 
@@ -195,7 +195,7 @@ class ChildEnd(Conversation, Access):
         try:
             self._send((REPORT,), None)
         except Gone:
-            pass  # the caller's own exception says more
+            pass  # the exception that has interrupted the caller is raised instead
 
     def cancel(self) -> None:
         if (number := self._cancellable) is not None:
@@ -206,16 +206,16 @@ class ChildEnd(Conversation, Access):
             self._outcomes[number] = False
 
     def notify(self, head: Sequence[Any], value: Packed) -> bool:
-        interrupts = self._is_busy
+        is_nested = self._is_busy
         try:
             self._is_busy = True
             self.wire.post((NOTE, *head), value)
-            self._flush(interrupts)
+            self._flush(is_nested)
         except Gone:
             return False
         finally:
-            self._is_busy = interrupts
-            self.wire.is_disturbed = interrupts
+            self._is_busy = is_nested
+            self.wire.is_disturbed = is_nested
         return True
 
     def serve(self) -> None:
@@ -236,8 +236,7 @@ class ChildEnd(Conversation, Access):
                 try:
                     self._cancellable = number or None
                     wire.collect()
-                except EOFError as error:
-                    raise_if_from_handler(error)
+                except own(EOFError):
                     raise Gone from None
                 finally:
                     self._cancellable = None
@@ -249,13 +248,13 @@ class ChildEnd(Conversation, Access):
                 return frame, raised
 
     def _take(self, number: int) -> Frame | None:
-        """Return the next frame for a request, and leave those for the waits that it interrupts."""
+        """Return the next frame for a request. Frames for interrupted requests stay queued."""
         arrived = self.wire.arrived
         for key, raw in arrived.copy().items():
             head = raw[0]
             request = None if head[0] == NOTE else head[-1][1]
             if (request == number or request not in self._waits) and arrived.pop(key, None):
-                frame = frame_of(raw)  # also to drop it, because it closes its descriptors
+                frame = frame_of(raw)  # even if it is dropped, so that its descriptors are closed
                 if request == number:
                     return frame
                 if request is None:
@@ -278,7 +277,7 @@ class ChildEnd(Conversation, Access):
     def _send(
         self, head: Sequence[Any], number: int | None, value: Packed = NOTHING, alerts: bool = False
     ) -> None:
-        """Send a frame with the outcomes, which are repeated if this is interrupted."""
+        """Send a frame with the outcomes. If this is interrupted, the next frame repeats them."""
         access = self._child.here.talk
         if access is not None and access.loan is not None:
             access.reclaim()
@@ -293,7 +292,7 @@ class ChildEnd(Conversation, Access):
             self._outcomes.pop(reported, None)
 
     def _flush(self, alerts: bool) -> None:
-        """Send all queued frames. An alert follows the data, so that the parent finds that."""
+        """Send all queued frames, and then the alert, so that the woken parent finds them."""
         try:
             while True:
                 is_done = self.wire.flush()
@@ -303,6 +302,5 @@ class ChildEnd(Conversation, Access):
                     return
                 self.wire.await_room()
                 alerts = alerts or False in self._outcomes.values()
-        except ConnectionError as error:
-            raise_if_from_handler(error)
+        except own(ConnectionError):
             raise Gone from None

@@ -31,7 +31,7 @@ from otpy.peer._wire import Packed, Wire, pack
 
 
 def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
-    """Run the program that the node asks for, until nothing is left of it."""
+    """Run the program that the node asks for, and wait until all its processes have ended."""
     first, control, _faults, *streams = fds
     for number, fd in enumerate(streams, 1):
         os.dup2(fd, number)
@@ -79,7 +79,7 @@ class CommandParent(Side):
         if not keeps_oom_score:
             processes.prefer_for_oom_kill()
         kernel.adopt_orphans()
-        kernel.signal_at_end_of_parent(signal.SIGCHLD)  # it ends the wait in ``_wait``
+        kernel.signal_at_end_of_parent(signal.SIGCHLD)  # so the server's death wakes ``_wait``
         program = self._program = subprocess.Popen(
             args, env=env, cwd=cwd, stdin=subprocess.DEVNULL, preexec_fn=processes.prepare_program
         )
@@ -97,12 +97,12 @@ class CommandParent(Side):
         while adopted := descendants.adopted():
             self._pass_stop_on(adopted)
             self._pause()
-            # New orphans wait until one of these has ended, since they may be part of its clean-up.
+            # A new orphan may clean up for these processes, so it gets no signal until one ends.
             while adopted <= self._signalled and adopted <= descendants.adopted():
                 self._pause()
 
     def _pause(self) -> None:
-        time.sleep(descendants.POLL_INTERVAL)  # on macOS, each run of ``ps`` would end ``_wait``
+        time.sleep(descendants.POLL_INTERVAL)  # ``_wait`` would spin on macOS, where ``ps`` runs
         self._wait(0.0)
 
     def _pass_stop_on(self, pids: set[int]) -> None:
@@ -113,7 +113,7 @@ class CommandParent(Side):
             due += [job for pid in due for job in shells.foreground_of(pid)]
         for pid in due:
             self._signalled.add(pid)
-            descendants.send(pid, self._stop_signal)  # a sweep names those that refuse it
+            descendants.send(pid, self._stop_signal)  # a refusal is reported after the kill
 
     def _wait(self, seconds: float) -> None:
         """Wait for a signal, and reap the children that have ended."""
@@ -121,7 +121,7 @@ class CommandParent(Side):
         poll.register(self._wakeup, select.POLLIN)
         if poll.poll(1000 * seconds):
             self._wakeup.recv(4096)
-        if os.getppid() != self._server:  # nothing would enforce the lease any more
+        if os.getppid() != self._server:  # without the fork server, no lease is enforced
             print_survivors(Sweep(os.getpid()).finish())
             os.killpg(os.getpid(), signal.SIGKILL)
         for pid, code in processes.reap_children():

@@ -52,7 +52,7 @@ def run(
     except StartError as error:
         raise ProcessExit(error.reason) from None
     program.doing = lambda: f"Command: {title}"
-    keeps_oom_score = not me.node.own(Role).has_user_code  # such a node has nothing else to protect
+    keeps_oom_score = not me.node.own(Role).has_user_code  # the command is the only service
     try:
         answer = program.request("command", (), pack((args, env, cwd, keeps_oom_score)))
         code, has_left_programs = answer.value.open()

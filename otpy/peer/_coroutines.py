@@ -47,7 +47,7 @@ class Coroutines:
         self._given: dict[asyncio.Task[Any] | None, Loan] = {}
         self._own: dict[asyncio.Task[Any] | None, ChildEnd] = {}
         self._running: set[asyncio.Task[None]] = set()  # the loop refers to its tasks only weakly
-        self._interrupted = WeakSet[Any]()  # tasks whose request has ended with their loan
+        self._interrupted = WeakSet[Any]()  # tasks that a handler's exception has cancelled
         self._starter = ContextVar[Pid | None]("otpy_starter", default=None)
         threading.Thread(target=self._loop.run_forever, name="otpy-loop", daemon=True).start()
 
@@ -159,7 +159,7 @@ class Coroutines:
             self._pool.submit(work)
             result, error = await asyncio.shield(future)
         except asyncio.CancelledError:
-            while not future.done():  # the conversation is of no use until then
+            while not future.done():  # the thread must leave the conversation first
                 loan.cancel()
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([future], timeout=CANCEL_INTERVAL)

@@ -84,9 +84,9 @@ class Child:
         self.max_memory = max_memory
         self.is_command = is_command
         self.cause: Cause = None
-        self.alarms: list[tuple[float, int]] = []  # when it gets which signal
+        self.alarms: list[tuple[float, int]] = []  # the signals to send it, each with its time
         self.expires = inf  # when it is killed, unless the program moves that time
-        self.margin = 0.0  # the seconds before that kill in which it may stop in order
+        self.margin = 0.0  # the seconds before ``expires`` at which it is asked to stop
         self.is_awaited = False  # True once the program has ordered its end
         self.killed = False
         self.paused = False
@@ -99,7 +99,7 @@ class Child:
         return inf if self.killed or self.cause == "expired" else self.expires - self.margin
 
     def end_within_margin(self, now: float) -> None:
-        """Set the alarms that end it without the program's help."""
+        """Ask the child to stop now, and kill it when the margin or the lease is over."""
         kill_time = min(self.expires, now + self.margin)
         if kill_time > now:
             self.alarms.append((now, INTERRUPT_SIGNAL))
@@ -111,7 +111,7 @@ class OomKills:
 
     def __init__(self, count: Callable[[], int]) -> None:
         self._count = count
-        self._settled = self._seen = count()  # the first counts kills that are explained or old
+        self._settled = self._seen = count()  # kills up to ``_settled`` explain nothing
         self._due = 0.0
 
     def age(self, now: float) -> None:
@@ -138,7 +138,7 @@ class Server:
         self.retired = False  # it forks no more, and ends with its last child
         self.children: dict[int, Child] = {}  # by pid, until they are reaped
         self.sweeps: dict[Child, Sweep] = {}  # the children whose descendants are being killed
-        self.survivors: set[int] = set()  # descendants that have been given up
+        self.survivors: set[int] = set()  # descendants that could not be killed
         self.watched: dict[int, Child] = {}  # by the descriptor of the status socket
         self.oom_kills = OomKills(processes.oom_kills)
         self.wakeup, self.waker = socket.socketpair()
@@ -159,7 +159,7 @@ class Server:
                 limited = any(child.max_memory for child in self.children.values())
                 ready = self._watch(MEMORY_INTERVAL if limited else PARENT_INTERVAL)
                 if self.control.sock.fileno() in ready:
-                    self._obey()
+                    self._handle_request()
                 if self.contains and clocks.monotonic() >= due:
                     due = clocks.monotonic() + MEMORY_INTERVAL
                     self._check_memory()
@@ -184,7 +184,7 @@ class Server:
         if self.wakeup.fileno() in ready:
             self.wakeup.recv(4096)
             self._reap()
-        self._ring()
+        self._send_due_signals()
         self._sweep()
         return ready
 
@@ -198,7 +198,7 @@ class Server:
 
     # Requests of the program.
 
-    def _obey(self) -> None:
+    def _handle_request(self) -> None:
         try:
             frame = self.control.receive()
         except OSError as error:
@@ -324,8 +324,7 @@ class Server:
         self._unwatch(child)
         child.end_within_margin(clocks.monotonic())
 
-    def _ring(self) -> None:
-        """Send the signals that are due."""
+    def _send_due_signals(self) -> None:
         now = clocks.monotonic()
         for child in self.children.values():
             if child.expiry_begins <= now:
@@ -385,7 +384,7 @@ class Server:
         if (origin := processes.marked_by(pid)) is not None:
             return origin != ended.pid and origin in (*self.children, *(x.pid for x in self.sweeps))
         if ended.is_command and ended.code and not ended.killed:
-            return False  # the command's orphans have come here, and none of them may go on
+            return False  # the server has adopted the command's orphans, which must all end
         return not all(child.is_command for child in self.children.values())
 
     def _sweep(self) -> None:
@@ -404,11 +403,11 @@ class Server:
                 self._report(child)
 
     def _report(self, child: Child) -> None:
-        is_heard = child.is_awaited or child.cause != "expired"  # else the program may be frozen
+        is_logged = child.is_awaited or child.cause != "expired"  # a frozen node logs nothing
         try:
             child.status.send((child.code, child.cause, *map(tuple, child.survivors)))
         except ConnectionError:
-            is_heard = False
-        if not is_heard or os.getppid() != self.parent:
+            is_logged = False
+        if not is_logged or os.getppid() != self.parent:
             print_survivors(child.survivors)
         child.status.close()

@@ -9,23 +9,24 @@ from otpy._runtime._ending.term import may_work
 from otpy._runtime.process_state import Process
 from otpy._system import clocks
 
-CHECKS = 10  # checks for a renewal in the time that is left of a lease
+CHECKS = 10  # checks for a renewal within the remaining time of a lease
 SHORTEST_CHECK = 0.02  # seconds between two checks whether a lease has been renewed
 
 
 class LeaseWatch:
-    """The lease under which ``proc`` works. Of several, the one counts that expires first.
+    """Follows the lease under which ``proc`` works, or the first to expire if there are several.
 
-    ``tell`` gets the arguments of ``Forked.expire_at``. Without ``uses_margin``, the margin is 0.
+    The *margin* is the time before the expiry in which a command may stop in order. It is 0 without
+    ``uses_margin``. ``expire_at`` passes the expiry and the margin on to the fork server.
     """
 
     def __init__(
-        self, proc: Process, uses_margin: bool, tell: Callable[[float, float], None]
+        self, proc: Process, uses_margin: bool, expire_at: Callable[[float, float], None]
     ) -> None:
         self.proc = proc
         self._uses_margin = uses_margin
-        self._tell = tell
-        self._end: float | None = None  # as the fork server knows it, by the clock of leases
+        self._expire_at = expire_at
+        self._end: float | None = None  # the expiry that the fork server has, by ``clock.boottime``
         self._margin = 0.0
 
     def follow(self) -> float:
@@ -35,13 +36,13 @@ class LeaseWatch:
             term.has_isolated_task = True
             end, margin = min((end, margin), (term.lease_end(), term.lease_margin()))
         if end == -inf and self._end is not None:
-            end = self._end  # it is given up, and the rest of its time is for the clean-up
+            end = self._end  # the lease was given back, and its remaining time is for cleanup
         now = clocks.monotonic()  # read first, so that a pause here makes the kill earlier
         left = end - self.proc.node.clock.boottime()
         if end != self._end:
             self._end = end
             self._margin = margin if self._uses_margin else 0.0
-            self._tell(now + left, self._margin)
+            self._expire_at(now + left, self._margin)
         return max(SHORTEST_CHECK, (left - self._margin) / CHECKS)
 
     def await_loss(self) -> bool:

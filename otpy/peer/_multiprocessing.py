@@ -41,7 +41,7 @@ STARTS = {
 }
 START_TIMEOUT = 1.0  # seconds for a library to record the processes that it is starting
 FORK_TIME = 0.1  # seconds for a new child of the fork server to stop ignoring SIGINT
-WATCHED_JOBS = 1000  # more than an executor's workers can begin before the signal reaches them
+WATCHED_JOBS = 1000  # jobs of an executor; its workers begin fewer before the signal reaches them
 SURVIVAL_TIME = 0.2  # seconds after which a worker without a job has probably survived the signal
 
 
@@ -60,17 +60,17 @@ def unfinished_start() -> FrameType | None:
 
 
 def children_to_signal(number: int) -> set[int]:
-    """Return the children of this process, with each spared one replaced by its own children."""
+    """Return the children that get the signal. For one that is spared, its children get it."""
     found = descendants.children()
     fork_servers = _matching(FORK_SERVER, found)
     if fork_servers and number == signal.SIGINT:
-        time.sleep(FORK_TIME)  # before the search below, because workers are replaced meanwhile
+        time.sleep(FORK_TIME)  # this comes first, because a pool replaces workers during the pause
     found = _replace_by_children(found, fork_servers)
     found = _replace_by_children(found, found & _pool_workers())
     return found - _matching(RESOURCE_TRACKER, found)
 
 
-class LastingWorkers:
+class SurvivingWorkers:
     """Finds the processes that the signal ``number`` will not end. Create it before the signal."""
 
     def __init__(self, number: int) -> None:
@@ -86,24 +86,24 @@ class LastingWorkers:
                 self._executors += [_Executor(thread) for thread in threads if thread is not None]
         self._began = clocks.monotonic()
 
-    def release(self) -> set[int]:
+    def survivors(self) -> set[int]:
         """Return the processes for which the stop need not wait any longer."""
-        released = set(self._managers)
+        found = set(self._managers)
         if clocks.monotonic() - self._began > SURVIVAL_TIME:
             for executor in self._executors:
                 with suppress(AttributeError):
-                    released |= executor.release()
-        return released
+                    found |= executor.survivors()
+        return found
 
     def end_replacements(self) -> None:
         """End the workers that take the place of interrupted ones, as with ``max_tasks_per_child``.
 
-        Call this once the signalled processes have ended or have been released.
+        Call this once the signalled processes have ended, or count as survivors.
         """
         deadline = clocks.monotonic() + START_TIMEOUT
         for executor in self._executors:
             with suppress(AttributeError):
-                while executor.is_unsettled() and clocks.monotonic() < deadline:
+                while executor.has_jobs_left() and clocks.monotonic() < deadline:
                     executor.end_if_interrupted()
                     time.sleep(descendants.POLL_INTERVAL)
 
@@ -119,8 +119,8 @@ class _Executor:
         self._begun = list(filter(_is_running, self._watched))[: len(self._workers)]
         self._terminated: set[int] = set()
 
-    def release(self) -> set[int]:
-        """Return the workers if they have outlived those jobs, unless they have to be ended."""
+    def survivors(self) -> set[int]:
+        """Return the workers that need not be awaited, because their signalled jobs have ended."""
         workers = set(self._workers.copy())
         is_broken = descendants.running(workers) != workers  # the executor then ends the others
         if is_broken or any(map(_is_running, self._begun)):
@@ -141,8 +141,8 @@ class _Executor:
         self._terminated |= workers
         return workers
 
-    def is_unsettled(self) -> bool:
-        """Return whether the result of a signalled job is missing, or more jobs follow a SIGINT."""
+    def has_jobs_left(self) -> bool:
+        """Return whether a job that got the signal still runs, or another follows its SIGINT."""
         if any(map(_is_running, self._begun)):
             return True
         return self._is_interrupted() and any(map(_is_running, self._watched))
@@ -174,7 +174,7 @@ def _pool_workers() -> set[int]:
 
 
 def _await_starting_worker(workers: list[object], size: int) -> None:
-    """Wait for a pool's thread, which replaces one worker at a time and records it afterwards."""
+    """Wait until a pool has recorded the worker that it is starting, if it is starting one."""
     known = set(workers)
     # The wait has a limit, because that thread may need a lock of the interrupted code.
     deadline = clocks.monotonic() + START_TIMEOUT

@@ -14,7 +14,7 @@ from typing import Any
 
 from otpy._distribution.codec import PLAIN
 from otpy._runtime.logger import HOOKS, is_enabled
-from otpy._runtime.signal_handlers import raise_if_from_handler
+from otpy._runtime.signal_handlers import own
 from otpy._system.journal import print_to_stderr
 from otpy.peer._conversation import MAIN_IN_CHILD, described, rebuilt
 from otpy.peer._pickling import Made, or_else
@@ -92,8 +92,8 @@ def flush() -> None:
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
-        except (OSError, ValueError, AttributeError) as error:  # it was replaced or closed
-            raise_if_from_handler(error)
+        except own(OSError, ValueError, AttributeError):
+            pass  # the stream was replaced or closed
 
 
 class WithoutNewHandlers:
@@ -156,8 +156,7 @@ class _Handler(logging.Handler):
                 fields["exc_text"] = _FORMATTER.formatException(record.exc_info)
             if not self._notify(("log",), pack(_field(fields))):
                 print_to_stderr(_FORMATTER.format(record), record.levelno)
-        except Exception as error:  # noqa: BLE001 - as the handlers of ``logging`` do
-            raise_if_from_handler(error)
+        except own(Exception):  # as the handlers of ``logging`` do
             self.handleError(record)
 
 

@@ -53,13 +53,13 @@ class ParentEnd(Conversation):
         self._asked = 0
         self._answers: dict[int, Frame | None] = {}  # by the open requests of this end
         self._requests: dict[int, _Request] = {}
-        self._serving = _Request(IDLE, [])  # the innermost one
-        self._raised: BaseException | None = None  # by the latest one
-        self._deferred: Frame | None = None  # it has arrived before a request could unwind
+        self._serving = _Request(IDLE, [])  # the innermost request that is being handled
+        self._raised: BaseException | None = None  # the exception of the latest request
+        self._deferred: Frame | None = None  # a frame that waits until a given-up request has ended
         self._resumed: int | None = None  # the request to whose wait the child has returned
         self._cancelled: int | None = None
         self._is_alerted = False
-        self._is_reading = False  # then a wait, as in a log handler, must not read further frames
+        self._is_reading = False  # True during a note, whose log handler must read no further frame
 
     def ask(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Frame:
         """Return the answer to a request, or raise its exception. Raises ``Gone``."""
@@ -112,7 +112,7 @@ class ParentEnd(Conversation):
             with Interrupted(current()):
                 self._is_alerted = False
                 while serving.is_given_up or self._deferred or self.wire.is_readable():
-                    self._is_alerted = True  # a wait within this step must read on
+                    self._is_alerted = True  # so that a wait within this step reads frames too
                     self._resumed = serving.number
                     self._step()
                     while self._resumed != serving.number:

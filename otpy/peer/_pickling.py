@@ -27,7 +27,7 @@ from otpy._distribution.codec.format import PART, Unfit, read
 from otpy._distribution.codec.layouts import Layout
 from otpy._runtime._current import ends_caller
 from otpy._runtime.scheduler import yield_if_user_green
-from otpy._runtime.signal_handlers import raise_if_from_handler
+from otpy._runtime.signal_handlers import own
 from otpy._system.dates import date, datetime
 from otpy._system.frozen_time import may_be_frozen, original, unfrozen
 from otpy.terms.data_class import is_dataclass
@@ -43,7 +43,7 @@ HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # c
 _OTHER_DATA_CLASSES = ("__attrs_attrs__", "__struct_fields__", "_field_defaults")
 _DATES = (date, datetime)
 _METHODS_IN_C = (BuiltinMethodType, MethodDescriptorType, MethodWrapperType, WrapperDescriptorType)
-_OWN_WAYS = ("__reduce__", "__reduce_ex__", "__setstate__")
+_PICKLE_METHODS = ("__reduce__", "__reduce_ex__", "__setstate__")
 
 
 def loaded(module: str, name: str) -> Any:
@@ -104,15 +104,14 @@ def dump(value: Any, what: str = "message") -> tuple[Pickle, list[memoryview]]:
     try:
         try:
             return _dump(value)
-        except Exception as error:  # noqa: BLE001 - the second attempt finds the path to the cause
-            raise_if_from_handler(error)
+        except own(Exception):
+            pass  # the second attempt finds the path to the cause
         outer = _Outer(Form.MESSAGE)
         outer.put(value)
         return _dump(Made(_decoded, imported, outer.modules, outer.get(), outer.inner))
-    except BaseException as error:
+    except own(BaseException) as error:
         if ends_caller(error):
             raise
-        raise_if_from_handler(error)
         raise refusal(what, error) from None
 
 
@@ -144,17 +143,15 @@ def or_else(value: Any, other: Any, find: Find = loaded, max_bytes: float = INFI
     try:
         _Pickler(made := Pickle(room=max_bytes), 5).dump(value)
         return Made(_load_or, made.chunks, find, other)
-    except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
-        raise_if_from_handler(error)
-    return other
+    except own(Exception):  # the value's code may raise anything
+        return other
 
 
 def _load_or(chunks: list[bytes], find: Find, other: Any) -> Any:
     try:
         return Pickle(*chunks).load(find)
-    except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
-        raise_if_from_handler(error)
-    return other
+    except own(Exception):  # the value's code may raise anything
+        return other
 
 
 class _Pickler(pickle.Pickler):
@@ -182,10 +179,11 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
     if kind.__name__ == "ndarray" and kind.__module__ == "numpy":
         return _reduced_array
     if BaseException in bases or _has_fields(kind):
-        own = any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS)
-        usual = is_dataclass(kind) and BaseException not in bases
-        usual = usual and not hasattr(kind, "__slots__") and not hasattr(kind, "__getattr__")
-        return None if own or usual else _reduced_instance
+        if any(type(getattr(kind, name, None)) is FunctionType for name in _PICKLE_METHODS):
+            return None
+        is_plain = not hasattr(kind, "__slots__") and not hasattr(kind, "__getattr__")
+        is_dataclass_only = is_dataclass(kind) and BaseException not in bases
+        return None if is_plain and is_dataclass_only else _reduced_instance
     if is_handle(kind) or hasattr(kind, "whereis_name"):  # or the registry of a ``Via``
         raise TypeError(f"a copy of a {kind.__name__} would not follow the original")
     return None
@@ -278,8 +276,7 @@ class _Outer(Packing):
     def put(self, value: Any, depth: int = 0) -> None:
         try:
             _dump(value)
-        except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
-            raise_if_from_handler(error)
+        except own(Exception) as error:  # the value's code may raise anything
             try:
                 return super().put(value, depth)
             except Unfit as unfit:
@@ -294,8 +291,7 @@ class _Outer(Packing):
     def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
         try:
             _dump(value)
-        except Exception as error:  # noqa: BLE001 - the codec sends it, or leaves it behind
-            raise_if_from_handler(error)
+        except own(Exception):  # the codec sends it, or leaves it behind
             super().put_attribute(owner, name, value, depth)
             self.modules.add(type_of(value).__module__)
         else:

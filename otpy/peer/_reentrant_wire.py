@@ -21,7 +21,7 @@ from typing import Any
 
 import msgspec
 
-from otpy._runtime.signal_handlers import raise_if_from_handler
+from otpy._runtime.signal_handlers import own
 from otpy._system.sockets import NO_SIGPIPE
 from otpy.peer._wire import (
     FD_ROOM_BYTES,
@@ -194,6 +194,5 @@ class ReentrantWire(Wire):
             self._chunks.extend(map(self.sock.recvmsg, (size,), (FD_ROOM_BYTES,), (flags,)))
         except BlockingIOError:
             pass  # a handler has used the wire
-        except ConnectionResetError as error:  # the other process ended without reading all frames
-            raise_if_from_handler(error)
+        except own(ConnectionResetError):  # the other process ended without reading all frames
             self._chunks.append((b"", [], 0, None))

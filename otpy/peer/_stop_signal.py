@@ -24,7 +24,7 @@ from otpy._system import clocks, descendants
 from otpy.peer._fork_server import IGNORED, INTERRUPT_SIGNAL, do_nothing
 from otpy.peer._multiprocessing import (
     START_TIMEOUT,
-    LastingWorkers,
+    SurvivingWorkers,
     children_to_signal,
     unfinished_start,
 )
@@ -44,7 +44,7 @@ class Interrupted(ProcessExit, KeyboardInterrupt):
 
 
 def is_graceful(code: object, number: int) -> bool:
-    """Return whether an exit code is a usual answer to a stop by this signal."""
+    """Return whether an exit code is normal for a program that this signal has stopped."""
     return code in (None, 0, -number, 128 + number)
 
 
@@ -97,12 +97,12 @@ class StopHandler:
         finally:
             if self._is_installed:
                 signal.signal(self.number, do_nothing)
-                if self.is_asked:  # the code has noticed the stop before the signal has come
+                if self.is_asked:  # the code has returned before the signal could reach it
                     self._stop_programs()
 
     def handle(self, *_: object) -> None:
         """Stop the code's programs, and then the code, unless the signal is not the parent's."""
-        # A handler of the code may call its predecessor, which must not cut the job short.
+        # If the code has a handler of its own that calls this one, the code decides when it stops.
         if self.is_asked and self._is_installed and not self._postpone():
             self._stop()
 
@@ -113,7 +113,7 @@ class StopHandler:
         raise (Interrupted if self.number == signal.SIGINT else Terminated)(SHUTDOWN)
 
     def _postpone(self) -> bool:
-        """If the code is starting a worker or a job, handle the signal as soon as that is done."""
+        """Put the stop off while the code starts a worker or a job; return whether it does."""
         start = unfinished_start()
         if start is None or self._is_overdue:
             return False
@@ -126,7 +126,7 @@ class StopHandler:
 
         if self._postponed_until is None:
             self._postponed_until = clocks.monotonic() + START_TIMEOUT
-        # A timer would hardly ever hit the gap between two calls in a loop that submits jobs.
+        # A timer would not do, because a loop that submits jobs is almost always inside a start.
         sys.setprofile(handle_at_return)
         return True
 
@@ -151,7 +151,7 @@ class StopHandler:
                 signal.pthread_kill(main, self.number if self._is_overdue else INTERRUPT_SIGNAL)
 
     def _repeat_if_swallowed(self, unraisable: "sys.UnraisableHookArgs") -> None:
-        """Send the signal again if it has met a destructor or a fork's hook, which cannot raise."""
+        """Repeat the signal if Python has dropped its exception, as it does in a destructor."""
         if not isinstance(unraisable.exc_value, (Terminated, Interrupted)):
             self._unraisablehook(unraisable)
             return
@@ -163,12 +163,12 @@ class StopHandler:
         signalled: set[int] = set()
         awaited: set[int] = set()
         found = children_to_signal(self.number) or descendants.orphans()
-        lasting = LastingWorkers(self.number)
+        workers = SurvivingWorkers(self.number)
         while awaited := awaited | (found - signalled):
             for pid in awaited - signalled:
                 descendants.send(pid, self.number)
             signalled |= awaited
-            while (running := descendants.running(awaited) - lasting.release()) == awaited:
+            while (running := descendants.running(awaited) - workers.survivors()) == awaited:
                 time.sleep(descendants.POLL_INTERVAL)
             awaited, found = running, descendants.orphans()
-        lasting.end_replacements()
+        workers.end_replacements()

@@ -69,7 +69,7 @@ def leave(closes: list[Any], holder: object) -> None:
         _output.flush()
         signal.raise_signal(signal.SIGKILL)
 
-    signal.signal(LAST_SIGNAL, give_up)  # a thread that never ends must not cost the rest
+    signal.signal(LAST_SIGNAL, give_up)  # files are closed even if a thread never ends
     for close in (*closes, vars(threading)["_shutdown"]):
         _attempt(close)
     finish()
@@ -87,5 +87,5 @@ def _close(file: Any) -> None:
 def _attempt(close: Any, *args: Any) -> None:
     try:
         close(*args)
-    except BaseException:  # not even an exit may keep the rest open
+    except BaseException:  # even after an exit, the other resources must be closed
         LOG.exception("OS process %d could not close %r", os.getpid(), args or close)

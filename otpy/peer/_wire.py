@@ -19,7 +19,7 @@ import msgspec
 
 from otpy._distribution.codec import PLAIN, SIMPLE, DecodeError, decoding, encode_apart, write
 from otpy._distribution.codec.format import read
-from otpy._runtime.signal_handlers import raise_if_from_handler
+from otpy._runtime.signal_handlers import own
 from otpy._system.shared_memory import unnamed_file
 from otpy._system.sockets import NO_SIGPIPE
 from otpy.peer._pickling import Find, Pickle, dump, imported, loaded, or_else, unpacked
@@ -90,8 +90,7 @@ class Packed(msgspec.Struct):
                 return decoding(partial(data.load, find), parts)
             value = decoding(read, data)
             return value if type_of(value) in PLAIN else decoding(partial(unpacked, value), parts)
-        except DecodeError as error:
-            raise_if_from_handler(error)
+        except own(DecodeError):  # the codec may have taken a handler's exception for bad data
             raise
 
 
@@ -110,8 +109,8 @@ def pack(value: Any, what: str = "message") -> Packed:
         try:  # the codec is faster for these, and does not copy long bytes
             first, *parts = map(bytes, encode_apart(value))
             return Packed(first, parts)
-        except NotSendable as error:  # a str that is not valid Unicode
-            raise_if_from_handler(error)
+        except own(NotSendable):
+            pass  # pickle takes a str that is not valid Unicode
     data, buffers = dump(value, what)
     return Packed(data, [_copied(part, number) for number, part in enumerate(buffers)])
 
@@ -120,8 +119,8 @@ def _copied(part: memoryview, number: int) -> Part:
     if len(part) >= MIN_SHARED_BYTES and number < MAX_SHARED:
         try:
             return Shared.copy_of(part)
-        except OSError as error:  # descriptors are scarce: the socket takes it, in more time
-            raise_if_from_handler(error)
+        except own(OSError):
+            pass  # descriptors are scarce, so the array goes through the socket, which is slower
     return bytearray(part)
 
 
