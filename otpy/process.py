@@ -17,17 +17,13 @@ other exception a ``Crash``. If the system has no thread left for a new process,
 
 ## Threads and asyncio tasks as processes
 
-- A plain thread becomes a process with its first otpy call. If that process is ended, the call in
-  progress and the next one raise ``ProcessExit``. After that the thread gets a new process.
-- A thread that your server starts is such a plain thread, so ``self_pid()`` is not the server's pid
-  there.
-- A plain asyncio task becomes a process as ``otpy.aio`` describes. If that process is ended, the
-  task is not cancelled, but its next otpy call raises ``ProcessExit``.
-- An asyncio task that an async process has started acts for that process. An asyncio task that a
-  plain task has started is independent of its starter.
-- Signal handlers and destructors may call otpy, even while their thread waits in another otpy call,
-  which keeps its answer and its timeout. Between two turns of green processes, or while the
-  interpreter exits, they cannot wait: the call raises ``WouldBlockLoop`` or ``NodeStopped``.
+A thread that your server starts is a process of its own, so ``self_pid()`` is not the server's pid
+there. An asyncio task that an async process starts acts for that process. If the process of a plain
+thread is ended, the call in progress and the next one raise ``ProcessExit``. After that the thread
+gets a new process.
+
+Signal handlers and destructors may call otpy, even while their thread waits in another otpy call.
+Where they cannot wait, the call raises ``WouldBlockLoop`` or ``NodeStopped``.
 
 ## Timers
 
@@ -36,84 +32,36 @@ delay timers. A timer that repeats at an interval does not drift.
 
 ## Your values and handlers
 
-otpy prints, compares and hashes your values, and calls your log and telemetry handlers. An error in
-that code, such as a failing ``__repr__``, harms at most the process that it concerns.
+otpy prints, compares and hashes your values, and calls your log handlers. An error in that code,
+such as a failing ``__repr__``, harms at most the process that it concerns.
 
-- A value that cannot be printed appears in reports as ``<Row whose repr raised LookupError>``, and
-  the exit reason stays the real one. Two values whose comparison raises, or returns an array, are
-  equal only if they are the same object.
-- Start functions, hooks, debug functions and comparisons of received values may raise anything,
-  even by ``sys.exit()``. That counts as an error of this code, as does an exit on the node's event
-  loop.
-- The key of a registry, the id of a child and the resource of a lock are hashed once. If the hash
-  changes later, or a comparison raises, only that entry is lost.
-- Reports and exceptions show about 2,000 characters of a state, message or dictionary, and 1,000 of
-  an argument. ``CallExit.reason`` and ``CallExit.request`` hold the values themselves.
-- If a log handler, a filter or the record factory raises, that line is lost and the error goes to
-  stderr. A telemetry handler that raises is logged and detached.
-- Handlers run on the thread that logs. For green and async processes, supervisors and the network,
-  another thread runs them, in order and with the ``contextvars`` of the process that logs.
-  ``self_pid()`` is a different process there; only a record factory runs in the one that logs.
-- The end of a process is logged before its links and monitors fire. Your handlers can delay the
-  links and monitors by at most a second, and a handler that already hangs does not delay them.
-- otpy queues up to 10,000 records for a handler that hangs, and logs how many more it has dropped.
-  When the program exits, it waits two seconds for the queued records.
+For green and async processes, supervisors and the network, log handlers run on another thread, with
+the ``contextvars`` of the process that logs. If a handler hangs, otpy queues up to 10,000 records,
+and logs how many more it has dropped.
 
 ## Very many processes
 
 Python's garbage collector visits every object in a full collection, so more processes mean longer
 pauses. If you have very many, call ``otpy.tools.garbage.freeze()`` once after they have started.
-Later collections then skip all the objects that existed at that moment. For servers that come and
-go, the manual's page on speed has a recipe.
+Later collections then skip all the objects that existed at that moment.
 
 ## Free-threaded Python
 
-These results are for Python 3.14.7 on Linux. Nothing has to be compiled, and none of the packages
-turns the global interpreter lock (GIL) on.
+otpy and its extras work without the global interpreter lock (GIL). Only ``psycopg[binary]`` has no
+wheel for this build, so the extra "test" does not install, and on Windows you need plain
+``psycopg`` and libpq instead of the extra "postgres".
 
-- otpy works without an extra, including durable servers in SQLite. The extras "django", "dns",
-  "mysql", "observer", "otel", "prometheus" and "redis" work too.
-- The extra "postgres" works with your system's libpq. Leave out ``psycopg[binary]``, because it has
-  no wheel for this build, and pip fails with "ResolutionImpossible". On Windows the extra includes
-  that package, so install plain ``psycopg`` and libpq instead.
-- The extra "test" does not install, because it includes ``psycopg[binary]``. Its other packages do,
-  such as FastAPI, SQLAlchemy and NumPy.
-
-Threads are far more expensive on this build. A durable server with a thread takes nearly 1 MB, and
-Python needs several milliseconds to free that memory when the thread ends. A node with thousands of
-them takes seconds to stop, and calls wait meanwhile. If you need that many, stay on ordinary Python
-and run one worker for each core. A horde spreads its servers over the workers, so that uses all
-cores too.
-
-If you change a value that you have sent, you will meet a data race far more often without the GIL.
-
-To check that the GIL is off, run ``otpy inspect`` on any process of the node that is not isolated.
-The line "GIL" should say "off". The next section says what to do if it does not.
+A destructor may run late on this build. So close your files and sockets yourself, or pass them to
+``own``.
 
 ## Versions of Python
 
-On free-threaded builds, a destructor may run late. So do not rely on the end of a process to close
-a file or socket that the process refers to. Close the resource yourself, or pass it to ``own``.
-
 If you import a C extension that has not declared its support for free threading, Python turns the
-global interpreter lock (GIL) back on. This can happen long after the start, for example when a
-callback imports a library. ``otpy inspect`` then says:
+GIL back on, and the line "GIL" of ``otpy inspect`` says so. To catch such an import in your tests,
+set ``PYTHONWARNINGS="error:The global interpreter lock"``.
 
-```text
-GIL          turned on by an import; Python's RuntimeWarning names the module
-```
-
-The observer shows the same on the page of a process. With ``--json``, the field ``gil`` is "off",
-"on_by_import", or "on_by_request" if you have set ``PYTHON_GIL=1``. On ordinary Python it is null.
-
-To catch such an import in your tests, turn the warning into an error with
-``PYTHONWARNINGS="error:The global interpreter lock"``. If you need the library, import it only in
-the callbacks of an isolated server.
-
-To read a stack for a warning or for ``otpy inspect`` on a free-threaded build, otpy briefly pauses
-all threads. Use Python 3.14.4 or later, because such a pause can deadlock in earlier versions
-(CPython issue 144513). An audit hook must not run during the pause either. So if your program has
-called ``sys.addaudithook``, as a simulation does, async processes are shown without their stacks.
+For free threading, use Python 3.14.4 or later, because earlier versions can deadlock when otpy
+reads a stack (CPython issue 144513).
 
 On Python 3.14, a ``KeyboardInterrupt`` can leave a lock held (CPython issue 148874). Starts, calls
 and messages are protected against this, but other features, such as hordes, are not. This concerns
@@ -697,36 +645,18 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
     ``sys`` requests, otpy's own messages, or messages that a process schedules for itself with
     ``send_after``. The limit does hold while a server is suspended or is a standby.
 
-    **With "wait",** senders continue in the order in which they came. A sender waits forever if the
-    receiver never takes the messages that fill its mailbox. If another process has set a timer for
-    the receiver, the timer's message comes late, and a repeating timer skips its turn. Some senders
-    cannot wait, and so exceed the limit: the process itself, Erlang and Elixir nodes, and otpy's
-    own servers, such as a pubsub that delivers another node's broadcast.
+    With "wait", senders continue in the order in which they came. Avoid sending in a circle,
+    because two processes that send to each other's full mailboxes wait forever. Some senders cannot
+    wait, and so exceed the limit: the process itself, Erlang and Elixir nodes, and otpy's own
+    servers. Each other node may exceed it too, by about ``max_queue`` plus 32 messages.
 
-    **Between nodes,** a limit with "wait" is less exact:
+    A call that times out stays in the mailbox, and the server still handles it. So if your views
+    time out and try again, one stall can leave the server working for callers that have given up,
+    and it may never catch up. Give such a server ``max_queue=10, overflow="drop_oldest"``, with a
+    limit that it can work off within the callers' timeout.
 
-    - A sender waits without holding up other traffic. Each sending node may exceed the limit by its
-      first 32 messages, and by ``max_queue`` or about one message for each sender.
-    - Senders first have to learn of the limit. If a node has any limited mailbox, a sender waits
-      once after 32 messages to any process on that node. When you set the first limit on a node,
-      you wait until the other nodes know of it. Each of these waits takes at most a second.
-    - Until a sending node has learned of the limit, some messages are held back only when too much
-      data is queued for the receiver's node. This applies to a plain ``cast`` in a coroutine, to
-      messages sent before the nodes are connected, and to messages for a process or name that had
-      no limit before.
-
-    **Callers that give up.** A call that times out stays in the mailbox, and the server still
-    handles it. So if your views time out and try again, one stall can leave the server working for
-    callers that have given up, and it may never catch up. Give such a server
-    ``max_queue=10, overflow="drop_oldest"``, with a limit that it can work off within the callers'
-    timeout. The oldest calls then fail with ``CallExit``, and the server recovers as soon as the
-    stall is over.
-
-    If senders wait, avoid sending in a circle: two processes that send to each other's full
-    mailboxes wait forever. If messages are dropped, the node reports that as ``mailbox_full``.
-
-    Without a limit, otpy warns once if a process has 1,000 messages waiting for more than a second,
-    and names the most common message. The node checks this every 5 seconds.
+    If messages are dropped, the node reports that as ``mailbox_full``. Without a limit, otpy warns
+    if a process has 1,000 messages waiting for more than a second.
 
     Raises ``BadArgument``.
     """

@@ -78,52 +78,30 @@ class Node:
     ``switch_interval`` is explained at ``start_node``. Raises ``NodeError`` for a bad name and
     ``BadArgument`` for a bad time.
 
-    **The watchdog** finds green processes that block the thread which they all share. It times each
-    callback, or the code between two calls of ``receive``. After 50 ms it logs a warning on
-    ``otpy.scheduler`` and emits the event ``scheduler_held``. After ``green_limit`` seconds it
-    interrupts the process, and does so again if your code catches the exception. The process then
-    exits with ``("green_limit", seconds)``, and ``terminate`` runs. Until then the process receives
-    no signal, not even "kill". On a suspended or very busy machine both times are longer. With
-    ``green_limit=float("inf")`` a blocking process is never ended, and with ``watchdog=False`` it
-    is not reported either.
-
-    Supervisors, timers and otpy's name servers run on other threads, so they keep working while a
-    green process blocks.
+    **The watchdog** finds green processes that block the thread which they all share. After 50 ms
+    it logs a warning on ``otpy.scheduler``. After ``green_limit`` seconds it interrupts the
+    process, which exits with ``("green_limit", seconds)``. Until then the process receives no
+    signal, not even "kill". With ``green_limit=float("inf")`` a blocking process is never ended,
+    and with ``watchdog=False`` it is not reported either.
 
     **Orphans** are threads that run on after their process has ended; ``node.orphans`` lists them.
     If an orphan still computes after ``orphan_grace`` seconds, otpy raises ``ProcessExit`` in it,
     once. otpy never interrupts a thread that the process has only borrowed: the main thread, an
     event loop's thread, or a thread in ``attached`` or ``process.blocking``. You can turn
     interruptions off for a class with ``interrupt="never"``, or for the node with
-    ``watchdog=False``. A stopping node waits at most ``orphan_grace`` for all its orphans together.
-
-    A *term* is the time in which a process is the only one of its kind in the cluster, for example
-    as a leader. When a term is lost, its blocking code may work beside a successor, so otpy
-    interrupts it at once, even if it mostly sleeps. Cleanup is never interrupted: a ``finally``
-    block, ``__exit__``, ``terminate``, or a handler of ``ProcessExit``. The node reports code that
-    still runs after ``orphan_grace`` as ``orphan_running``, and does not stand in that election
-    again until the code has ended.
-
-    A term does not count as lost if the process ends with "normal", or if the server of a key stops
-    because it is idle or deleted. ``orphan_running`` is then only a warning, which
-    ``--exit-on-orphan`` ignores. Threads and asyncio tasks that you start yourself are not orphans;
-    after a lost lease, they only cause a warning in the log. The orphan of a task on another node
-    belongs to no term.
+    ``watchdog=False``.
 
     A killed process keeps its names in the cluster while code still runs for it, but for at most
-    ``orphan_grace``. Its links and monitors wait equally long. Besides the process's own code, this
-    covers linked processes that end with it, the children of its tree, and threads that it waits
-    for in ``process.blocking``, ``aio.blocking`` or ``asyncio.to_thread`` (also within
-    ``wait_for``, ``gather``, ``shield`` or a ``TaskGroup``).
+    ``orphan_grace``. Its links and monitors wait equally long.
+
+    When a leader loses its term, its blocking code may work beside a successor, so otpy interrupts
+    it at once, even if it mostly sleeps. Cleanup, such as a ``finally`` block or ``terminate``, is
+    spared. The node reports code that still runs after ``orphan_grace`` as ``orphan_running``, and
+    does not stand in that election again until the code has ended.
 
     **An interruption** is raised only in your own code, where a function or the next iteration of a
-    loop begins. It is never raised in otpy, the standard library or another package, so it leaves
-    none of their locks held. Your own locks are released if you use ``with``, or acquire them
-    directly before a ``try``. otpy reports the following code, but cannot end it:
-
-    - a call into C that does not return;
-    - code that otpy calls outside a process's own work: a log or telemetry handler, the ``close``
-      of a resource, or the ``__eq__`` or ``__repr__`` of a value.
+    loop begins. So it leaves no lock of a library held, and your own are released if you use
+    ``with``. Python cannot interrupt a call into C that does not return.
     """
 
     def __init__(
@@ -271,19 +249,9 @@ class Node:
         The node is still connected while these hooks run, so when a process with a cluster-wide
         name ends, its standby on another node takes over at once. After the kill, the node waits up
         to ``orphan_grace`` seconds for code that still runs, and then runs the hooks of
-        ``Node.after_stop``.
-
-        Cron, hordes, stages and pools also have to finish within ``timeout``, and the log names the
-        work that they could not finish. The threads of saved tasks that are still running then are
-        neither awaited nor returned, because those tasks will run again.
+        ``Node.after_stop``. The log names any work that could not be finished.
 
         In a coroutine, this method blocks the event loop, so use ``await aio.Node.stop(node)``.
-
-        The hook that was added last runs first. Each application may use half of the remaining
-        time, except for the last application, which may use all of it. No application can start
-        meanwhile. If Python cannot start a thread, as in ``atexit``, the hooks run on your thread.
-        If you stop a simulated node from outside its simulation, the hooks do not run, because
-        nothing would schedule their processes.
         """
         timeout = in_seconds(timeout)
         check_number("stop", timeout)

@@ -13,77 +13,35 @@ function in an OS process of its own, use ``isolated=True`` instead.
 ## Details of ``isolated=True``
 
 Here the *child* is the OS process that runs the isolated code, and the *parent* is your program.
-The child's logs and output appear with the parent's, and ``otpy top`` shows the child's memory and
-processor time. When the parent ends, even by ``kill -9``, the child ends too, along with any
-programs that it has started.
+The child's logs and output appear with the parent's. When the parent ends, even by ``kill -9``, the
+child ends too, along with any programs that it has started. If the child dies, the exit reason is a
+``Crash``, whose ``type`` tells you what happened.
 
 When an isolated server stops gracefully, the child exits as any Python program does: it waits for
-its threads, runs ``atexit`` functions and closes its files. If that takes longer than the server's
-``shutdown`` time, 5 seconds by default, otpy kills the child. So if you start a thread that never
-ends, give it ``daemon=True``.
+its threads and runs ``atexit`` functions. If that takes longer than the server's ``shutdown`` time,
+otpy kills the child, so give a thread that never ends ``daemon=True``. The child ignores SIGTERM
+and SIGINT, because the parent decides when it stops.
 
-If the child dies, the exit reason is a ``Crash``, whose ``type`` tells you what happened. After a
-fatal signal or an exceeded limit, its ``traceback_text`` shows where your Python code was.
+You can use otpy in the child as usual, but each call makes a round trip to the parent.
 
-The child is not a member of the cluster, and opens no port. You can use otpy there as usual, but
-each call makes a round trip to the parent, so keep such calls out of inner loops. Each item of an
-isolated ``task.async_stream`` makes a round trip too, so send small items in batches. A crash costs
-you a new child, so return the errors that you expect rather than raising them.
-
-The remaining rules matter less often:
-
-- Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child.
-- The functions of ``task_supervisor`` and subclasses of ``Task`` take the same options for
-  isolation as ``task.async_``. A subclass can also have a ``stop_signal``.
-- An isolated cron job runs in a new child, together with the ``around`` hook of ``Cron``.
-- In a simulation, ``isolated=True`` has no effect, and the code runs in your program.
-- A child needs a Python interpreter, which a bundle such as PyInstaller's lacks. If ``sys.frozen``
-  is set and the file ``sys.executable`` has no name like ``python3``, a start raises a
-  ``StartError`` with the reason ``("no_interpreter", why)``. A task whose start has already
-  returned exits with that reason or error. The same holds for a peer and for a ``Command``.
-- A child inherits the program's current environment, user, umask, time zone, priority, affinity and
-  limits. Symbolic links on ``sys.path`` keep their first target.
-- It inherits Django's test databases, test mail backend and ``override_settings``. Without a
-  settings module, call ``settings.configure()`` at the top level of the isolated code's module.
-- A task gets copies of ``decimal``'s context, structlog's bound values, and context variables that
-  are attributes of a module or class. Those of an installed package are copied only if the
-  function's module imports it. A server gets no context variables.
-- Isolated code continues the caller's trace. To record spans, set up the SDK in its module.
-- Loggers keep the levels that they had at the child's start, and a filter that an import adds runs
-  on both sides. Records keep their data and exception, but values of modules that the parent lacks
-  become text.
-- The default size of a pool obeys CPU quotas and ``PYTHON_CPU_COUNT``. Its workers share the cores
-  for BLAS, unless a variable such as ``OMP_NUM_THREADS`` is set.
-- If an isolated server starts a task, the task runs in the same child and ends with that child. If
-  it starts another server, the new server runs in the parent, unless its class is isolated too.
-- The child's own threads and asyncio tasks call otpy as separate processes. Resources that its
-  tasks and spawned processes pass to ``process.own`` stay open until the child ends.
-- A signal handler may raise or call otpy at any time, and acts as the process that it interrupts.
-  If it raises in ``process.receive``, the message stays in the mailbox. Still, prefer ``timeout=``
-  to an alarm, which may also ring just after ``receive`` has returned. If a handler raises between
-  two callbacks, nothing can catch the exception, so the server crashes.
-- While otpy runs a coroutine for that process, a handler's calls come from a separate process.
-  ``self_pid()`` still returns the interrupted process, so you can wake it with a message.
-- If another thread injects an ``Exception`` while otpy copies a value, otpy takes it for a failure
-  of the copy, which may lose a received message. Exceptions of signal handlers are recognized.
-- A function that you pass to otpy normally runs in the child, and fails once the child has ended.
-  It runs **without isolation** if its parameter is marked ``ByName``, as in ``erpc``, ``sys``, a
-  Raft query or cron, or if it is in a child specification or ``Via``. You must define such a
-  function at the top level of a module.
-- The parent imports the modules that a reply needs. For example, if you return a DataFrame, the
-  parent imports pandas. To keep a library out of the parent, return plain values such as lists and
-  dicts.
-- A request that cannot be copied raises ``NotSendable``. An unreadable request or a bad reply fails
-  its call with ``("not_sendable", why)``. ``sys.get_state`` needs a state that can be copied.
-- ``max_memory`` is checked after each callback and every 50 ms (macOS: 500 ms). The limit counts
-  mapped files, but not the child's subprocesses.
-- A supervisor lets a callback finish; another exit signal interrupts it within a second. After a
-  lost lease, an exceeded stall or mailbox limit, or a linked process's kill, the child has 0.5 s to
-  exit. It closes what it owns and drops its state, but destructors of globals do not run.
-- The child ignores SIGTERM and SIGINT, because the parent decides when it stops. The parent sends
-  a signal only to a ``Task`` with a ``stop_signal``.
-- Links and monitors fire when the OS process has gone. On macOS, a program that the child has
-  started ends with it only if it stays in the child's process group.
+- Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child. In a simulation,
+  ``isolated=True`` has no effect.
+- A child needs a Python interpreter. In a bundle such as PyInstaller's, the start fails with the
+  reason ``("no_interpreter", why)``.
+- A child inherits the program's current environment, user and limits, the caller's trace, and
+  Django's test settings.
+- A task gets copies of the context variables that are attributes of a module or class, including
+  those of ``decimal`` and structlog. A server gets none.
+- A task that an isolated server starts runs in the same child. Another server runs in the parent,
+  unless its class is isolated too.
+- A function that you pass to otpy runs **without isolation** if it is in a child specification, or
+  if its parameter is marked ``ByName``, as in ``erpc``.
+- The parent imports the modules that a reply needs. To keep a library such as pandas out of the
+  parent, return plain lists and dicts.
+- A signal handler may raise or call otpy at any time. If it raises in ``process.receive``, the
+  message stays in the mailbox. If it raises between two callbacks, the server crashes.
+- ``max_memory`` is checked after each callback and every 50 ms (macOS: 500 ms). It does not count
+  the child's subprocesses.
 """
 
 from collections.abc import Callable, Coroutine, Iterable

@@ -527,34 +527,16 @@ class NotSendable(OtpyError, TypeError):
       two separate items, and a list that contains itself cannot be sent.
     - An instance arrives with all its attributes, even those that its class does not declare as
       fields. otpy does not run ``__init__`` or validators again, and it ignores ``__getstate__``.
-    - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again. The
-      fields then get the sent values back, so ``__post_init__`` must not change those values in
-      place.
-    - A setter runs again if it stores its value outside the instance. If an attribute was left
-      behind, setters run on a spare instance.
-    - An exception leaves its traceback and cause behind.
-    - Decoding a value may also run your descriptors, ``__hash__``, ``__eq__``, default factories
-      and conversions. If these wait, only this message and later ones to the same process are late.
-    - A ``datetime`` or ``time`` keeps its ``fold`` and zone. A ``ZoneInfo`` is sent by its key, so
-      the receiver needs that zone's data. Another zone is sent as a ``timezone`` if its offset
-      never changes, and cannot be sent otherwise.
-    - The receiver of an array must have imported NumPy. An array of 64 KiB or more is sent from its
-      own memory, and arrives writable. The send returns when the data has left, so you may change
-      the array afterwards. The array is copied if it is not contiguous, if the sender is a
-      coroutine, if the node is not connected yet, or if it leaves at less than 50 MB a second.
+      Only a ``msgspec.Struct`` runs its ``__post_init__`` again, which must therefore not change
+      the values of its fields in place.
+    - Keys and Raft's comparison of states use only the fields of an instance.
+    - An exception, an exit reason, a horde's hand-off and Raft leave an unsendable attribute
+      behind, and log that. Raft and a hand-off also keep shared objects and cycles as they are.
+    - A ``ZoneInfo`` is sent by its key, so the receiver needs that zone's data. Another zone can be
+      sent only if its offset never changes.
+    - The receiver of an array must have imported NumPy. You may change an array as soon as the send
+      has returned.
     - While a green process encodes a large value, other green processes run and must not change it.
-    - A pydantic model's private attributes and an exception's arguments must be sendable, like
-      fields. Keys and Raft's comparison of states use only fields.
-    - Other attributes must be sendable too, in a message and in a durable server's state. A message
-      cannot hold an attribute that leads back to a parent, or that is nested in three others and
-      shared by more than 16 instances. Instances with only fields travel several times as fast.
-    - An exception, an exit reason, a horde's hand-off and Raft leave an unsendable attribute behind
-      instead, and log that. If the receiver lacks the class of an attribute's value, the attribute
-      is hidden there, but it travels on with the instance.
-    - Generic models keep their type arguments, except unsendable ones such as a ``Field`` inside
-      ``Annotated``. Define a subclass for such a model.
-    - The factory of a ``defaultdict`` must not be a lambda or a local function.
-    - Raft and a horde's hand-off keep shared objects and cycles as they are.
 
     An exit reason or reply that cannot be sent becomes the reason ``("not_sendable", why)``. If it
     was a reply, the call fails and the server carries on.

@@ -28,24 +28,16 @@ def actor_ref(pid: Pid | str | type, *, node: "Node | None" = None) -> "pykka.Ac
     after the messages that were sent before. They raise Pykka's ``ActorDeadError`` and ``Timeout``.
     You can await their futures, also after ``map`` or ``join``, without blocking the event loop.
 
-    **A name** is looked up at each use, so the reference and its proxies survive a restart. While
-    no process has the name, ``tell``, ``ask`` and the calls of a proxy raise ``ActorDeadError`` at
-    once, and ``stop`` returns False. ``actor_stopped`` is set then, and ``actor_class`` is the
-    class that the reference has last seen. The reference is not equal to the one in
-    ``pykka.ActorRegistry``, and has a URN and a text of its own.
+    A name is looked up at each use, so the reference and its proxies survive a restart. While no
+    process has the name, ``tell``, ``ask`` and the calls of a proxy raise ``ActorDeadError``.
 
-    **A Pykka actor** that runs as a ``pykka_child`` behaves as Pykka documents it. While its
-    ``__init__`` runs, messages wait in its mailbox. A proxy that you make then may not know yet
-    which attributes the actor will have, so it accepts any name. You can call, await or traverse
-    such an attribute at once, but a method of futures, such as ``map``, waits for ``__init__``.
+    A Pykka actor that runs as a ``pykka_child`` behaves as Pykka documents it.
 
-    **A GenServer** gets an ``ask`` in ``handle_call``, and a ``tell`` in ``handle_info``. Its proxy
+    A GenServer gets an ``ask`` in ``handle_call``, and a ``tell`` in ``handle_info``. Its proxy
     calls its request methods, and ``defer`` casts them. But a class with its own ``handle_call``
     gets every call there as Pykka's ``ProxyCall``, and one with its own ``handle_info`` gets every
     ``defer`` there. A proxy cannot read or set attributes. The caller gets ``CallExit`` if the
-    server crashes, and ``WouldBlockLoop`` if it waits for the reply in a coroutine without
-    ``await``. Its ``actor_class`` is its own class, but it is not in ``pykka.ActorRegistry``.
-    A process that is not a server has no proxy.
+    server crashes. A process that is not a server has no proxy.
 
     Your own callback can pass a ``ProxyCall`` on, because on ``self`` a request method is an
     ordinary method::
