@@ -458,48 +458,30 @@ class Leader(GenServer[S], Generic[S]):
     a follower, and a warning gives their number. If a term ends before ``elected`` could begin,
     neither ``elected`` nor ``surrendered`` is called.
 
-    For example, suppose that you send jobs to your leader as casts, and 600 of them are in its
-    mailbox when it loses its lease or resigns. The leader finishes the cast that it is handling,
-    and then runs ``surrendered``. The process is now a follower, but its callbacks still run for
-    the other 599 casts. So set a flag in ``elected``, clear it in ``surrendered``, and do a job
-    only while the flag is set. You need that flag even with the fence, which lets a follower serve
-    casts.
+    So if you send jobs to your leader as casts, set a flag in ``elected``, clear it in
+    ``surrendered``, and do a job only while the flag is set. You need that flag even with the
+    fence. It is safer to keep the jobs in your database, or to have the senders use
+    ``election.call``, which goes to the successor by itself.
 
-    A graceful stop is different: the term goes on while the leader works through its mailbox. When
-    the leader's ``shutdown`` time is over, it is killed, and the remaining messages are lost. That
-    time is 5 seconds by default, but a class with ``every=`` has until the deadline of the
-    program's stop.
+    A graceful stop is different, because the term goes on while the leader works through its
+    mailbox. The next leader is elected once ``surrendered`` and ``terminate`` have returned, or the
+    leader has been killed at the end of its ``shutdown`` time.
 
-    Either way, it is safer to keep the jobs in your database, or to have the senders use
-    ``election.call``, which goes to the successor by itself. But do not use ``election.call`` to
-    pass a job on from one of the leader's own callbacks. If the same process is elected again, it
-    would be calling itself, and the call fails.
-
-    A former leader may be elected again, but only after ``surrendered`` has returned. If you want
-    the process to end with its term instead, return ``Stop`` from ``surrendered``. Both ``elected``
-    and ``surrendered`` may be ``async def``.
+    A former leader may be elected again, but only after ``surrendered`` has returned. To end the
+    process with its term, return ``Stop`` from ``surrendered``.
 
     A callback that is running when the term ends is never interrupted, so check ``lease.valid()``
-    in long loops. If the callback still runs after ``orphan_grace`` seconds, the node reports a
-    problem. In a graceful stop, the next leader is elected once ``surrendered`` and ``terminate``
-    have returned. The fence (``election.fence``) keeps a late callback from committing.
+    in long loops. The fence (``election.fence``) keeps a late callback from committing.
 
     **Processes that the leader starts.** A ``Task`` or any other process that the leader starts
     with a link during a term ends with that term. Processes that were started in ``init`` live on.
     When a term is lost, tasks end after ``surrendered``, stages finish their events, and
     supervisors wait only 0.1 seconds for each child. A blocking task is interrupted within a
-    second, even if the leader is busy. Whatever is left after 6 seconds is killed. If a callback
-    starts a task and then returns ``Stop("normal")``, the task has ``orphan_grace`` (5 seconds) to
-    finish.
+    second, even if the leader is busy. Whatever is left after 6 seconds is killed.
 
     **Failures.** If ``elected`` raises at a takeover, the supervisor pauses before it restarts the
     process, and that restart does not count towards the supervisor's limit. While the store is
-    down, a candidate tries again at least every 3 seconds. If an answer of the store is lost, otpy
-    looks up whether the candidate was elected, and gives the lease back if the process has ended
-    meanwhile.
-
-    You can follow an election through the telemetry events ``elected``, ``surrendered`` and
-    ``renewal_failed``.
+    down, a candidate tries again at least every 3 seconds.
     """
 
     _otpy_loop = LeaderLoop
@@ -561,7 +543,8 @@ class Leader(GenServer[S], Generic[S]):
         """Begin to lead. Called once in each term, and never while another callback runs.
 
         ``lease.valid()`` says whether the term still lasts, and ``lease.token`` is the term's
-        fencing token. You can return the same results as from ``handle_info``.
+        fencing token. You can return the same results as from ``handle_info``. The method may be
+        ``async def``.
         """
         return None
 
@@ -630,7 +613,8 @@ def call(
 
     A call that fails raises ``NotHandled`` if it is safe to repeat, and otherwise ``MaybeHandled``,
     as ``gen_server.call(..., wait=True)`` does. You get ``StoreRefused`` if the store rejects the
-    lookup of the leader.
+    lookup of the leader. Do not use this function in the leader's own callbacks, because the
+    process may be calling itself.
     """
     current_for_blocking("election.call")
     seconds = in_seconds(timeout)
@@ -648,8 +632,6 @@ def resign(server: Dest | None = None) -> None:
     A ``Leader`` runs ``surrendered`` next, before it handles any waiting message. Other candidates
     wait until it has returned, but a store's lease is not renewed meanwhile. So if the current
     callback and ``surrendered`` take most of a ``ttl``, a successor may begin before they end.
-    Only for jobs that the term has given to a thread pool is the lease renewed, for at most
-    ``orphan_grace`` seconds after ``surrendered``.
     """
     me = current()
     pid = me.pid if server is None else where(me, server)

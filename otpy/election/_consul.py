@@ -93,24 +93,18 @@ class Consul(StoreElection):
     ``CONSUL_HTTP_AUTH``, ``CONSUL_CACERT``, ``CONSUL_CLIENT_CERT``, ``CONSUL_CLIENT_KEY``,
     ``CONSUL_TLS_SERVER_NAME``, ``CONSUL_NAMESPACE`` and ``CONSUL_PARTITION``. With
     ``CONSUL_HTTP_SSL=true``, even an address with ``http://`` means TLS. otpy always verifies the
-    agent's certificate, and needs its authority in a file, so it refuses ``CONSUL_CAPATH`` alone.
+    agent's certificate.
 
     Consul replaces a silent leader after up to three times the ``ttl``. Consul refuses a ``ttl`` of
     less than 10 seconds, unless you lower ``session_ttl_min`` in the configuration of its servers.
 
-    **A change of Consul's own leader can end your leader's term.** No lease is renewed while
-    Consul's servers elect a leader among themselves. With Consul's default settings, that can take
-    18 seconds, which is longer than the default ``ttl``. Terms do not overlap, but nobody may lead
-    for ten seconds or so. Pass ``ttl=30`` to ride out these elections. The price is that a dead
-    leader takes longer to replace.
+    No lease is renewed while Consul's servers elect a leader among themselves, which can take 18
+    seconds. Pass ``ttl=30`` if your leader should keep its term through that.
 
-    However long the ``ttl`` is, a term lasts at most 60 seconds without a renewal. If the agent
-    that your leader uses leaves Consul's cluster, as in a restart, nobody is elected for one more
-    ``ttl``. ``Consul("warmer/.lock")`` and the command ``consul lock warmer`` exclude each other.
+    However long the ``ttl`` is, a term lasts at most 60 seconds without a renewal.
+    ``Consul("warmer/.lock")`` and the command ``consul lock warmer`` exclude each other.
 
-    A restart of Consul, or a change of its own leader, may delay a takeover by one ``ttl``. If the
-    key is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a loss of
-    data, tokens begin again with smaller numbers, and a process that has led before logs a warning.
+    A restart of Consul or of an agent may delay a takeover by one ``ttl``.
     """
 
     _otpy_names_server = True

@@ -82,14 +82,12 @@ class Etcd(StoreElection):
     ``etcdctl``, an address without a scheme means TLS if you name any of the three files, or set
     ``ETCDCTL_INSECURE_TRANSPORT=false``. otpy always verifies the server's certificate.
 
-    etcd counts in whole seconds, so it keeps the key of a silent leader for ``ttl`` rounded up.
+    etcd rounds the ``ttl`` up to whole seconds.
 
     Candidates of ``etcdctl elect`` can take part in the same election.
 
-    A restart of etcd, or a change of its own leader, may delay a takeover by one ``ttl``. If the
-    key is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a loss of
-    data, tokens begin again with smaller numbers, and a process that has led before logs a warning.
-    Restore etcd with ``--bump-revision`` to keep tokens growing.
+    A restart of etcd, or a change of its own leader, may delay a takeover by one ``ttl``. Restore
+    etcd with ``--bump-revision`` to keep tokens growing.
     """
 
     _otpy_names_server = True

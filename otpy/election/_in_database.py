@@ -52,49 +52,33 @@ def in_database(
     fails to renew its lease for ``ttl`` seconds is replaced.
 
     **With PostgreSQL and MySQL**, the election works like ``Postgres`` or ``MySQL``, and competes
-    for the same row. So you can switch from those classes in a rolling deploy.
+    for the same row.
 
     **With SQLite**, only the programs on one host take part. A relative path starts at the working
     directory of this call. A leader keeps its term while a long transaction locks the file, but no
     new leader can be elected until that transaction ends.
 
-    While the file is locked, leaders record their renewals in small files beside the database. For
-    ``shop.db``, the names of these files begin with ``shop.db-otpy-``. A leader that freezes inside
-    a transaction or a renewal holds the file's lock, and so blocks its successor until you resume
-    or kill the frozen process. The successor names that process in its log. Nodes that wait for the
-    lock report the problem ``election_store``.
+    Meanwhile the leader records its renewals in small files beside the database, such as
+    ``shop.db-otpy-...``. If it freezes while it has the lock, its successor waits until you resume
+    or kill it.
 
     A leader writes to the file about once a second. If one of your transactions first reads and
     then writes, SQLite may refuse it with "database is locked", as it does beside any other writer.
     Begin such a transaction with ``BEGIN IMMEDIATE``, so that it waits instead.
 
     A term in SQLite ends at a time of the host's clock. If that clock is set back and the leader is
-    gone, nobody leads until the clock is corrected or has caught up. otpy never takes such a term
-    early, because it could belong to a leader with a longer ``ttl`` that still relies on it. The
-    candidates report the problem ``election_store``. They do so after one ``ttl`` if the term began
-    before the host booted, or if its start or the file's last change now lies in the future.
-    Otherwise they wait for half of the term's remaining time, because a live leader with a long
-    ``ttl`` may not renew any sooner.
+    gone, nobody leads until the clock is corrected or has caught up. The candidates report that as
+    the problem ``election_store``.
 
-    ``direct`` and ``schema`` are the options of ``Postgres``, and you can leave them in place when
-    you develop with SQLite. SQLite and MySQL ignore ``direct``. In SQLite, ``schema`` only keeps
-    elections with the same name apart. MySQL refuses ``schema``, because its URL names the schema.
+    ``direct`` and ``schema`` are the options of ``Postgres``. SQLite and MySQL ignore ``direct``.
+    In SQLite, ``schema`` only keeps elections with the same name apart, and MySQL refuses it.
 
     **Spreading.** A leader normally stays where it is, so the node that starts first leads
     everything. If you divide work into partitions with an election each, pass ``spread=True``. The
     nodes then share all such elections in one database evenly, usually within a few seconds of a
-    change. Elections without the keyword never move, and do not count.
-
-    Only as many leaders as necessary move, and each ends its term as in a graceful stop: it works
-    through its mailbox, and keeps its lease until it has stopped. A node that drains asks for no
-    more elections. A node begins with one election from each other node, and if such a worker
-    fails within its first 10 seconds, the node asks for nothing for a minute, and for longer after
-    each further failure. It reports this as the problem ``spread_paused``, and still takes over an
-    election that no other node wants.
-
-    The nodes need not be connected. To ask for an election, a node writes a row of its own into
-    ``otpy_elections``, whose name is ``otpy spread`` and that of the election. With SQLite, the
-    keyword has no effect.
+    change. The nodes need not be connected. A leader that moves ends its term as in a graceful
+    stop. If it fails within 10 seconds on its new node, that node takes no further share for a
+    minute or more, and reports ``spread_paused``. With SQLite, the keyword has no effect.
 
     **In a simulation**, the election is held in memory, whatever the URL. The same applies to the
     tests of a Django project that has installed ``otpy.django``. Other tests use the URL as it is,

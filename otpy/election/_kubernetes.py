@@ -108,18 +108,12 @@ class KubernetesLease(StoreElection):
     files ``cert`` and ``key``. ``ca`` is the file of the authority that signed the server's
     certificate.
 
-    A ``token`` that is a ``Path`` is read again each minute and after a refusal, because
-    Kubernetes replaces it. A function that returns the token is called just as often. A cluster
-    with several API servers may have several URLs, in a list or separated by commas.
+    ``token`` may also be a ``Path`` or a function. A cluster with several API servers may have
+    several URLs, in a list or separated by commas.
 
     ``ttl`` is a whole number of seconds.
 
-    Kubernetes' own electors can take part. They compare times in whole seconds, so with a ``ttl``
-    below 5 the Lease often shows one second more.
-
-    If the lease is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a
-    loss of data, tokens begin again with smaller numbers, and a process that has led before logs a
-    warning.
+    Kubernetes' own electors can take part.
     """
 
     _otpy_names_server = True

@@ -117,19 +117,14 @@ class MySQL(ServerElection, WithLock):
     and if they disagree with ``ssl_mode``, the stricter one applies. Any other option for TLS is
     refused.
 
-    The table is created if it does not exist. This needs PyMySQL:
-    ``pip install 'otpy-actors[mysql]'``.
+    This needs PyMySQL: ``pip install 'otpy-actors[mysql]'``.
 
     MySQL has no notifications, so a node checks about ten times a second whether a leader has
-    stopped. It makes one query for all of its elections, and checks less often if it has hundreds.
-
-    Take backups with ``mysqldump --single-transaction``. By default, ``mysqldump`` locks the table
-    ``otpy_elections``, so no lease can be renewed, and nobody leads until the dump has finished.
+    stopped.
 
     After a restore or a failover to an asynchronous replica, two processes may lead for up to a
-    ``ttl``. If the election's row is deleted, candidates that have seen the row wait one ``ttl``,
-    but a candidate that has only just started can be elected too early. Fencing tokens follow the
-    database's clock, so they keep growing after a loss of data, unless that clock is set back.
+    ``ttl``. Fencing tokens follow the database's clock, so they keep growing after a loss of data,
+    unless that clock is set back.
     """
 
     _otpy_names_server = True

@@ -46,9 +46,8 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
     """Return a child that runs ``fn(*args)`` before the later children start, such as a migration.
 
     Every node runs the function when its supervisor starts, but only one node at a time. So your
-    function must skip what is done already. It runs as a ``Task``, may be ``async def`` or return a
-    coroutine, and can call ``election.lease``. The child leaves no process behind, and does not run
-    again when its siblings restart.
+    function must skip what is done already. It runs as a ``Task``, and may be ``async def``. It
+    does not run again when its siblings restart.
 
     Use an election whose name you use for nothing else, because the child waits for as long as
     another process leads. It also waits while the store is down. After 10 seconds, the node reports
@@ -61,14 +60,12 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
     **The lock.** A function that blocks cannot be stopped at once, so it may outlast its term. In
     PostgreSQL and MySQL, including Django's ``DatabaseElection``, the node therefore holds a
     database lock until the function's code has stopped, and the next node waits for that lock.
-    Meanwhile ``--exit-on-orphan`` does not apply. Other elections, including those in SQLite, have
-    no such lock. The lock has these limits:
+    Meanwhile ``--exit-on-orphan`` does not apply. Other elections have no such lock. The lock has
+    these limits:
 
-    - A node loses the lock when the database has not heard from the node for 60 seconds, for
-      example because the host has died. TCP is slow to resume, so a network cut of more than 30
-      seconds may be enough. Before PostgreSQL 14, a program that is only frozen keeps the lock.
-    - Your function's own transaction may keep its locks for longer after the host has died. Only
-      the database's settings limit that time, such as ``idle_in_transaction_session_timeout``.
+    - A node loses the lock when the database has not heard from the node for 60 seconds, which a
+      network cut of 30 seconds can cause. Before PostgreSQL 14, a program that is only frozen keeps
+      the lock.
     - A restart of the database releases the lock. The node logs a warning and takes the lock again,
       but if the node has lost its term, another node may be faster.
     - Behind a pooler of PostgreSQL, the lock is held by an idle transaction, which takes one of the

@@ -199,51 +199,41 @@ NOTIFY: Final = "RETURNING pg_notify('otpy_elections', json_build_array(name, ca
 class Postgres(StoreElection, WithLock):
     """An election in a PostgreSQL database: ``Postgres("warmer", "postgresql://user@host/db")``.
 
-    Candidates that use the same name and database compete for one row of the table
-    ``otpy_elections``. The leader keeps renewing that row, and is replaced if it fails to do so for
-    ``ttl`` seconds. You need psycopg, which comes with otpy's extra ``postgres``.
+    Candidates with the same name compete for one row of the table ``otpy_elections``. A leader that
+    fails to renew that row for ``ttl`` seconds is replaced. You need psycopg, which comes with
+    otpy's extra ``postgres``.
 
     **Connecting.** ``url`` is a URL as for libpq or SQLAlchemy, or a string like
     ``host=a,b dbname=jobs``. Settings that you leave out come from the ``service``, if you name
     one, and then from the variables ``PGHOST``, ``PGUSER`` and so on. If you name several hosts,
     otpy uses the first that accepts writes. ``url`` and ``direct`` may also be SQLAlchemy's URL
-    object, or a function that returns the URL for each connection. libpq's service file and
-    ``passfile`` are read for each connection, too.
+    object, or a function that returns the URL for each connection.
 
     The URL of an engine with asyncpg works as it is. Its ``ssl=`` counts as ``sslmode=``, and if
-    you give a mode in both, the stricter one applies. ``ssl=true`` is different, because it is
-    libpq's own spelling of ``sslmode=require``, and so replaces an earlier ``sslmode=``. otpy
-    ignores ``prepared_statement_cache_size`` and ``command_timeout``.
+    you give a mode in both, the stricter one applies.
 
     To verify the server's certificate with such a URL, write ``ssl=verify-full``, and name the file
-    of your certificate authority in the environment variable ``PGSSLROOTCERT``. Both asyncpg and
-    otpy read that variable, whereas the engine would refuse ``sslrootcert=`` in the URL.
+    of your certificate authority in the environment variable ``PGSSLROOTCERT``.
 
-    otpy tries several hosts in the order in which you wrote them, and then stays with the one that
-    works. There is one exception: if a string's last ``host=`` has no port, that host is tried
-    first, because it is the one that libpq would use. otpy soon gives up on a host that does not
-    answer, but your own engine may wait for minutes. With psycopg, add ``connect_timeout=2`` to the
-    URL to prevent that.
+    otpy soon gives up on a host that does not answer, but your own engine may wait for minutes.
+    With psycopg, add ``connect_timeout=2`` to the URL to prevent that.
 
     **Poolers.** If ``url`` leads to a pooler that shares its connections, such as PgBouncer in
-    transaction mode, also pass the database's own URL as ``direct``. PostgreSQL's notifications do
-    not pass such a pooler, so without ``direct``, a follower may need up to a ``ttl`` to notice
-    that the leader has stopped.
+    transaction mode, also pass the database's own URL as ``direct``. Otherwise a follower may need
+    up to a ``ttl`` to notice that the leader has stopped.
 
-    **The table** is in ``schema``, or else where the role's ``search_path`` finds it. otpy creates
-    the table if it does not exist.
+    **The table** is in ``schema``, or else where the role's ``search_path`` finds it.
 
     All candidates must use the same table, or each table has a leader. So if your candidates
-    connect as roles that have their own schemas, give them all the same ``schema``. otpy creates a
-    second table in one database only if you pass ``schema`` or choose a ``search_path``.
+    connect as roles that have their own schemas, give them all the same ``schema``.
 
     **Lost data.** After a restore, a deleted row or a failover to an asynchronous replica, two
     processes may lead for up to a ``ttl``. Fencing tokens keep growing through a failover. The
     exception is a service that hides PostgreSQL's timeline, such as Aurora, where a token may be
     repeated; otpy warns you of that.
 
-    If the data is lost, tokens begin again with smaller numbers, and a process that has led before
-    logs a warning. Reset the highest token that you have recorded, if you check tokens yourself.
+    After a restore they may go back, so reset the highest token that you have recorded, if you
+    check tokens yourself.
     """
 
     _otpy_names_server = True

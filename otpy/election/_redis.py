@@ -99,20 +99,13 @@ class Redis(ServerElection):
     have one shard. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
 
     Redis may forget a lease when it restarts, so after every start of Redis, candidates wait one
-    ``ttl`` for that lease to expire. If the election's key is deleted, candidates that
-    have seen the key wait just as long, but a candidate that has only just started can be elected
-    too early. After a failover, two processes lead only if the old primary is cut off together with
-    the leader and still accepts writes. Fencing tokens follow Redis's clock, so they keep growing
-    after a loss of data, unless that clock is set back.
+    ``ttl`` for that lease to expire. After a failover, two processes lead only if the old primary
+    is cut off together with the leader and still accepts writes. Fencing tokens follow Redis's
+    clock, so they keep growing after a loss of data, unless that clock is set back.
 
-    An election goes on while Redis has reached ``maxmemory`` and refuses other writes, because it
-    needs only one small hash that never grows. So if a Celery queue has filled Redis, the leader
-    that drains the queue still runs, and another node can take over. Redis 8 also refuses new
-    subscriptions while it is full. A node that connects in that time polls instead, so it takes
-    over slightly later than usual.
-
-    ``Cron`` does not go on in a full Redis: it starts no job, and ``cron.add`` raises
-    ``StoreError``. All of otpy's keys begin with ``otpy:``, and never expire.
+    An election goes on while Redis has reached ``maxmemory``, but ``Cron`` does not: it starts no
+    job, and ``cron.add`` raises ``StoreError``. All of otpy's keys begin with ``otpy:``, and never
+    expire.
     """
 
     _otpy_names_server = True

@@ -124,8 +124,7 @@ class LocalWatch(Watch):
 class StoreElection(ABC):
     """The base class of elections that an outside store decides, such as ``Postgres``.
 
-    A subclass usually has a field ``ttl``: the seconds after which the store replaces a leader that
-    has stopped renewing its lease.
+    A subclass usually has a field ``ttl``, the seconds after which a silent leader is replaced.
 
     To support another store, subclass both this class and ``Store``, which makes the requests of
     one candidate. Import ``Store`` from ``otpy.election.store``, implement its methods ``acquire``,

@@ -1,49 +1,41 @@
 """Names and locks that all connected nodes share, as in Erlang's module ``global``.
 
-Usually you just give a server ``name=Global("stock")``. Use this module to register a name
-yourself, to take a lock, or to change a quorum. The process that has a name is its *holder*. A name
-with a quorum is held as a *lease*, which a majority of the nodes must keep granting.
+Usually you just give a server ``name=Global("stock")``, and a supervised child whose name is taken
+then waits as a *standby*. Use this module to register a name yourself, to take a lock, or to change
+a quorum. The process that has a name is its *holder*. A name with a quorum is held as a *lease*,
+which a majority of the nodes must keep granting.
 
-Global names need a process on each node, the *name server*. ``start_node`` starts it for you. If
-you create a plain ``Node`` instead, call ``global_.start``.
+``start_node`` starts the *name server* that each node needs. On a plain ``Node``, call
+``global_.start``.
 
-- If two processes register a name at the same time, at most one succeeds. A registration never
-  takes a name from its holder, even if the holder's node only connects meanwhile.
+- If two processes register a name at the same time, at most one succeeds.
 - Once your process has learned that a holder has ended, the name is free for you to take. Other
   nodes may still return the dead pid for a moment, and a call to that pid fails with "noproc".
 - While a node is out of reach, the other nodes do not see its names. The names return when the node
-  reconnects. If only some connections are cut, a name stays taken as long as any node that takes
-  part in your registration sees the holder.
-- A node that stops answering delays registrations on other nodes for at most ``net_ticktime``.
+  reconnects.
 - If two holders meet after a network split, the holder on the node that started first keeps the
-  name. The nodes' clocks decide which node that is. If you have passed a resolver function, it runs
-  once for each conflict, on that older node. Only that node must have imported the function.
-- While a name is held with a quorum, a registration without a quorum is refused, and vice versa. A
-  standby waits for either kind of holder. If the two sides of a split register the name in
-  different ways, both holders stay, and ``whereis_name`` returns the holder of the lease. So
-  define a name with a quorum once, and import it everywhere.
+  name.
+- While a name is held with a quorum, a registration without a quorum is refused, and vice versa.
+  The two sides of a split cannot check that, so define a name with a quorum once, and import it
+  everywhere.
 
 A text such as ``global:sync/0`` in this module names the function's counterpart in Erlang.
 
 ## Standbys
 
-A supervised child whose ``Global`` name is taken waits as a *standby*. It has a pid, but runs
-``init`` only when it takes over, so a mistake in ``init`` does not stop a deploy. Neither taking
-over nor losing the name counts towards the supervisor's limit on restarts. Supervisors, pools,
-stages and state machines can be standbys, as well as servers. A node that starts two classes with
-the same name or election logs a warning that names them.
+A standby has a pid, but runs ``init`` only when it takes over, so a mistake in ``init`` does not
+stop a deploy. Neither taking over nor losing the name counts towards the supervisor's limit on
+restarts. Supervisors, pools, stages and state machines can be standbys too.
 
 ## What a lease guarantees
 
 **No two processes hold a valid lease on one name at the same time**, even if nodes are cut off,
 frozen or restarted. This rests on four conditions:
 
-- No clock runs more than 1% fast or slow, and clocks keep counting while a machine is suspended.
-  A paused virtual machine can break this condition: see ``otpy.Lease.valid``. The clocks need not
-  show the same time.
+- No clock runs more than 1% fast or slow, and clocks keep counting while a machine is suspended. A
+  paused virtual machine can break this: see ``otpy.Lease.valid``.
 - All nodes have the same ``quorum=`` and ``lease_time``. To change the list, use
-  ``global_.add_member`` and ``global_.remove_member``, which need the ``state_dir`` described
-  below.
+  ``global_.add_member`` and ``global_.remove_member``.
 - If you give only a number, as in ``quorum=3``, you never run more nodes than that, even during a
   deploy. The number means "three nodes in all", so a fourth node leaves you without a leader, which
   the nodes report as ``name_no_quorum``.
@@ -51,19 +43,15 @@ frozen or restarted. This rests on four conditions:
   that folder is not lost. If you do lose it, remove the node from the quorum before you start it
   again, and then add it anew.
 
-The holder gets its lease from ``global_.lease``. A process can still be paused right after
-``lease.valid()`` has returned true, and write to your database when another process already leads.
-To refuse that write, use ``lease.token`` as a fencing token. A lease has a token only if you list
-the nodes by name, and a majority of them have a ``state_dir``. If you write to PostgreSQL, it is
-simpler to hold the election there and add ``election.fence``, which needs no token.
+A process can still be paused right after ``lease.valid()`` has returned true, so send
+``lease.token`` with your writes. A lease has a token only if you list the nodes by name, and a
+majority of them have a ``state_dir``.
 
 ## Choosing who stays after a split
 
-When a split heals, a ``Global`` name may have two holders. To choose between them yourself,
-register the name with a **resolver**: a function that gets the name and both pids, and returns the
-one that keeps it. The other process loses the name but keeps running, so the resolver below also
-ends it. Define the function at the top level of a module, because either node may be the one that
-calls it.
+To choose between two holders after a split, register the name with a **resolver**: a top-level
+function that gets the name and both pids, and returns the one that keeps it. The other process
+keeps running, so the resolver below also ends it.
 
 This test lets the holder on ``b`` stay:
 
@@ -336,10 +324,8 @@ def start(
     names with a quorum, and must be the same on all nodes. ``state_dir`` is the directory where
     this node stores the leases that it has granted; no other node may use it.
 
-    If this node registers more than ``names_per_minute`` names within 60 seconds, leases not
-    counted, it logs a warning on ``otpy.global`` and emits the telemetry event
-    ``names_registered_often`` with the last ``name``, ``count``, ``seconds`` and ``rate`` (per
-    second), at most once a minute. None turns this off.
+    If this node registers more than ``names_per_minute`` names within a minute, it logs a warning
+    and emits the event ``names_registered_often``. None turns this off.
 
     Raises ``BadArgument``, and ``NodeError`` or ``OSError`` for a ``state_dir`` that it cannot use.
     """

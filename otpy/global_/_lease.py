@@ -47,24 +47,16 @@ class Lease(_base_lease.Lease):
     - The holder may run on any node, even outside the quorum. It renews the lease every quarter of
       ``lease_time``. If the renewals fail, the holder steps down a tenth of ``lease_time`` before
       the lease expires.
-    - Once the machine's clock has passed the end of the lease, ``valid()`` is False, even before
-      the holder is notified. See ``otpy.Lease.valid`` for a pause that stops the clock. Other nodes
-      may still return the pid of a holder whose lease has just expired.
+    - Other nodes may still return the pid of a holder whose lease has just expired.
     - A node whose ``quorum=`` or ``lease_time`` differs from that of the other nodes gets no lease,
-      and logs why. So stop all nodes to change ``lease_time``. With ``quorum=3``, a node grants no
-      lease while it sees more than three nodes in the cluster.
+      and logs why. So stop all nodes to change ``lease_time``.
     - A node that has just started grants no lease for one ``lease_time``. If the node has a
       ``state_dir``, it does renew the lease that it granted last.
-    - If the process that manages a node's leases is killed, the holders on that node exit with
-      ``("lease_lost", name)``. That process then restarts, and waits as on a node that has just
-      started.
     - If you start a server without a supervisor, the start fails at once if the name is held. If
       there is no majority, the start fails with "no_quorum" after twice ``lease_time``.
-    - If several processes compete after the holder has fallen silent, the takeover takes up to
-      twice ``lease_time``, or three times if the number of granting nodes is even.
-    - Only one node can use a ``state_dir``. A second node raises ``NodeError``, even while the
-      first node is only suspended. OS processes that the node has forked do not keep the directory
-      locked. A damaged file raises ``NodeError`` at every start, so treat that directory as lost.
+    - A takeover from a silent holder takes up to three times ``lease_time``.
+    - Only one node can use a ``state_dir``. A second node raises ``NodeError``. A damaged file
+      raises ``NodeError`` at every start, so treat that directory as lost.
     """
 
     __slots__ = ("_candidacy",)

@@ -14,12 +14,7 @@ node must join again. So list the scope before its members, under a supervisor w
 **What each node sees.** A node sends the changes of its own members to the other nodes, and waits
 for no answer. So two nodes may disagree for as long as a message travels, and during a network
 split each side sees only its own members. In the end, all connected nodes agree, including a node
-that joins late or returns after a split. The changes from one node arrive in order, and the cost of
-a change hardly depends on the size of the group.
-
-**A soft leader.** ``min(pg.get_members(group))`` is a member on the node that started first. You
-can let that member lead, but there may be two leaders while the nodes disagree. A new node does not
-take over, as long as the nodes' clocks differ by less than the time between their starts.
+that joins late or returns after a split. The changes from one node arrive in order.
 
 A text such as ``pg:leave/2,3`` in this module names the function's counterpart in Erlang.
 """
@@ -134,9 +129,9 @@ def leave(
 def get_members(group: Any, *, scope: ScopeName = DEFAULT) -> list[Pid]:
     """Return the members on all nodes, each as often as it joined: ``pg:get_members/1,2``.
 
-    The list is sorted, so the first member is the ``min``, and nodes with the same view have the
-    same list. It leaves out processes that this node knows to have ended, and those of nodes that
-    are out of reach. It is empty if the group has no members or the scope does not run here.
+    The list is sorted, and begins with the members on the node that started first. It leaves out
+    processes that this node knows to have ended, and those of nodes that are out of reach. It is
+    empty if the group has no members or the scope does not run here.
 
     This only reads a table of this node, so it never waits and can be called in any kind of
     process. Raises ``BadArgument`` and ``NotSendable`` for a value that cannot be a group.

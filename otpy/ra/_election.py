@@ -46,14 +46,7 @@ Keys = dict[Any, Key]
 class Elections(Machine[Keys]):
     """The ready-made machine that decides ``ra.Raft`` elections.
 
-    Start it with ``ra.ClusterSpec("elections", ra.Elections, nodes)``. The machine keeps one
-    record, or *key*, for each election, and one for each ``ttl`` that its leaders have had. otpy
-    sends its three commands for you:
-
-    - ``take, name, who, expired`` gives the key to ``who``, and returns the key. That succeeds if
-      the key is free, already belongs to ``who``, or has not changed since it expired.
-    - ``renew, name, token`` returns "renewed", "key_gone" or "other_holder".
-    - ``release, name, token`` frees the key, if it has this token.
+    Start it with ``ra.ClusterSpec("elections", ra.Elections, nodes)``.
     """
 
     raises_before_changes = True

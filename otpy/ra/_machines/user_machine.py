@@ -239,8 +239,7 @@ class NewVersion:
 
     ``apply`` of the new version gets it first, and can convert the state.
 
-    When you give a machine a new ``version``, keep the old class for the old commands, and convert
-    the state when ``ra.NewVersion`` arrives::
+    Keep the old class for the old commands::
 
         from otpy import ra
 
@@ -282,17 +281,15 @@ class Machine(Generic[S]):
     """The base class of Raft machines, which apply the same commands to a state on several nodes.
 
     ``apply`` must be deterministic: it may use its arguments only, neither a clock nor random
-    numbers. The state must be a value that can be sent to another node. An object that it holds in
-    two places stays one object, and cycles work. ``apply`` may change the state in place, because
-    callers get copies of replies and of the results of queries.
+    numbers. The state must be a value that can be sent to another node. ``apply`` may change the
+    state in place, because callers get copies of replies and of the results of queries.
 
-    Import your machine's class when the program starts. A member that is restarted from its folder
-    waits until the class has been imported.
+    Import the class when the program starts, because a member waits for it. ``apply`` must raise on
+    a command that it does not know, or a deploy can lose that command.
 
-    **Effects.** ``apply`` may return a list of effects as a third value. The leader carries out
-    ``SendMessage``, ``Monitor``, ``Demonitor``, ``Timer``, ``Call``, ``AppendCommand`` and
-    ``ReadLog``. Every member carries out ``Aux``, ``Checkpoint`` and ``ReleaseCursor``. Timers and
-    monitors continue under the next leader; only ``apply`` can set them.
+    **Effects.** ``apply`` may return a list of effects as a third value. Every member carries out
+    ``Aux``, ``Checkpoint`` and ``ReleaseCursor``, and the leader all others. Timers and monitors
+    continue under the next leader, and only ``apply`` can set them.
 
     When a leader dies, its latest messages and calls may happen twice or not at all. Put
     ``meta.index`` into each message, so that the receiver can ignore a repetition. Let the receiver
@@ -300,101 +297,44 @@ class Machine(Generic[S]):
     waits for a receiver: up to 100,000 replies and messages wait for a slow node, and those for a
     node that is not connected are dropped.
 
-    **Failures.** If ``apply`` raises on the leader, the leader records the failure in the log. No
-    other member applies the command, and a replay under other code skips it too. The leader undoes
-    any change by rebuilding the state from its last copy, which takes about as long as a restart.
-    No rebuild is needed if the state is immutable: scalars, tuples, frozen sets and frozen
-    dataclasses or structs of these. You can also avoid the rebuild with
-    ``raises_before_changes = True``, which promises that ``apply`` never raises after it has
-    changed the state in place. ``ra.try_out`` tests that promise.
+    **Failures.** If ``apply`` raises on the leader, the command fails on all members and in every
+    replay. The leader undoes any change by rebuilding the state, which takes about as long as a
+    restart. It skips that for an immutable state, or if you promise with
+    ``raises_before_changes = True`` that ``apply`` never raises after it has changed the state in
+    place. If ``apply`` raises only on another member, that member stops until it has the right code
+    or the leader's state.
 
-    **A leader that is killed during a deploy.** A leader may die before it has told the other
-    members the result of its last command. Suppose that ``apply`` raises for that command on the
-    next leader. If both leaders ran the same release of your code, the command must have failed on
-    the old leader too, so the new leader declares it failed. If the releases differ, the old leader
-    may have confirmed the command to its caller, so the cluster waits. To go on, start a member
-    with the old leader's release, or give the command up with ``ra.fail_command``. This never
-    happens after a graceful stop, or for a refusal that ``apply`` returns as a reply.
+    **A leader that is killed during a deploy.** If ``apply`` raises on the next leader for a
+    command that the old leader may have confirmed under another release, the cluster waits. Start a
+    member with the old leader's release, or give the command up with ``ra.fail_command``.
 
-    otpy recognizes a release by the source files of the machine's top-level package, by the modules
-    that it imports from the same folder, by the versions of Python and otpy, and by the class
-    attribute ``release_name``. Keep these equal on all nodes. If ``apply`` depends on anything else
-    that a deploy can change, such as a library, a data file or a setting, give the class a new
-    ``release_name`` in each deploy. Otherwise a confirmed command can be lost if the leader is
-    killed during the deploy. Code without source files needs a ``release_name`` too, or every
-    restart counts as a new release.
-
-    **Stopped members.** A member stops if it lacks a class, or if ``apply`` raises on a command
-    that succeeded on the leader. That also happens after a rollback, while a newer command is in
-    the log. The member refuses queries and hands over its leadership, but still votes and stores
-    the log. It retries every second, and after ten seconds also asks for the leader's state.
+    otpy recognizes a release by the source files of the machine's package and of the modules that
+    it imports from the same folder, and by the versions of Python and otpy. If ``apply`` also
+    depends on a library, a data file or a setting, give the class a new ``release_name`` in each
+    deploy, or a confirmed command can be lost. Code without source files needs a ``release_name``
+    too.
 
     **Versions.** If you change what ``apply`` does with old commands, give the class a greater
-    ``version``. The new version comes into force as soon as all members have it, at the same
-    command on each of them. Until then, and when old commands are replayed, the class that
-    ``which_module(version)`` returns applies the commands. The first state comes from the ``init``
-    of the version with which the cluster was started. A member whose code is older than the version
-    in force stays down.
+    ``version``. ``ra.NewVersion`` has an example. A member whose code is older than the version in
+    force stays down.
 
-    **Replays.** After a crash, a member applies the commands since its last snapshot or checkpoint
-    again. To check that replay, each member keeps a digest of a recent state on its disk. If the
-    replay gives a different state, the member stops and reports ``raft_stopped``. Its log stays
-    intact, so the previous release can still read it. The member goes on when it gets the state of
-    a leader that has passed the check, or when you call ``ra.accept_replay``.
+    **Replays.** After a crash, a member applies its latest commands again, and checks the result
+    against a digest on its disk. If the state differs, the member stops and reports
+    ``raft_stopped``. You may change replies, add a field to a class, or rename a class, but a
+    further key in a dict makes a different state.
 
-    Only the state counts. So you may change replies, add a field to a class, rename a class, or
-    add a ``version``. A further key in a dict does make a different state, even if ``init`` adds
-    it. The check is no substitute for a new ``version``, because it cannot see these changes:
+    The check is no substitute for a new ``version``. It misses a change that affects only replies,
+    effects or timers, or only the commands after the latest digest. It proves nothing if the
+    release also removes a class or field of the state, or if a power cut has destroyed the digest.
 
-    - A change that affects only replies, effects or timers, or whose result a later command has
-      overwritten.
-    - A change that affects only the commands after the latest digest. Digests take at most 2% of
-      the time, so a busy member makes one after the first command of each class or name, and then
-      at intervals. A state of more than 8 MiB, or whose digest takes more than 0.1 s, gets a digest
-      only after a second without commands.
-    - Any change in a release that also removes a class or field of the state, or renames one
-      without ``@formerly``.
-    - Any change if the digest is missing, as it may be after a power cut.
+    **Large commands.** To keep large commands out of the state and its snapshots, set
+    ``keeps_log = True``, keep only ``meta.index``, and fetch a command with ``ReadLog``. The log
+    then stays, on the disk and in memory, until you return ``ReleaseCursor(index)``.
 
-    Followers apply commands a little later than the leader, so the last ones may be in the digest
-    of the old leader only. If the others restart and answer new commands while that member is away,
-    they keep their state, and only the old leader stops when it returns.
-
-    **Large commands.** Suppose that your machine is a queue of large messages. If you keep them in
-    the state, they are copied for each snapshot. Instead, set ``keeps_log = True``, keep only
-    ``meta.index``, and fetch the command with ``ReadLog``. The log then stays until you return
-    ``ReleaseCursor(index)`` to say that you need nothing up to that index. The rest of the log is
-    held in memory. Restarts are still short, because otpy writes checkpoints.
-
-    **Comparisons.** After a change, members compare digests of their states, at most twice a second
-    and for at most 2% of the time. A state whose digest takes more than 0.1 s is compared only at
-    snapshots and after a second without commands. A digest covers values and the order of dicts,
-    but neither replies nor which objects are shared. Among objects that refer to each other in a
-    cycle, a digest can miss the number and order of equal objects.
-
-    A member whose state differs stops, keeps voting, and takes the leader's state. If no majority
-    agrees with the leader, the leader first replays its commands, in case a query has changed its
-    state. A member waits half a second before it takes the leader's state, and twice as long at
-    each recurrence, up to 30 s. ``raft_differs`` lasts until the states have agreed for a minute.
-
-    A query can change the state by accident, as by reading a missing key of a ``defaultdict``. That
-    wrong state wins if the leader saves or sends a snapshot before it notices. While all members
-    with the correct state are down, answers may also contradict earlier ones.
-
-    **Unknown commands.** ``apply`` should raise on a command that it does not know. If older code
-    ignores the command instead, the next comparison finds the difference, and those members
-    continue from the state that gave the answers, even if they are a majority. These risks remain:
-
-    - Until the comparison, an old member answers from a state without the command. That usually
-      lasts less than three seconds. It lasts longer for a large state, and until the end of the
-      deploy if the command changes only new fields.
-    - The command is lost if every member that carried it out loses its data, or is away until the
-      others have replaced that part of the log by a snapshot.
-    - It is also lost if an old leader logs it and dies, and a newer leader answers the caller's
-      retry, because it counts as the old leader's command.
-    - If leaders of both releases answer commands that the other release treats differently, with no
-      comparison in between, only one of their states survives. If otpy takes the two releases for
-      the same code, it is that of the member that leads at the comparison.
+    **Comparisons.** Members compare digests of their states, for at most 2% of the time. A member
+    whose state differs takes that of the leader, and reports ``raft_differs``. A query must never
+    change the state, even by reading a missing key of a ``defaultdict``, because the leader may
+    save or send that state before it notices.
     """
 
     version: ClassVar[int] = 0
