@@ -18,8 +18,7 @@ from otpy._runtime.node import Node
 from otpy._runtime.process_state import From
 from otpy._runtime.unreadable import UnreadMessage, accept_unread
 from otpy.gen_server import GenServer
-from otpy.global_._machines import locks as global_locks
-from otpy.global_._machines.locks import GiveBack, Locks, TableEvent, Take
+from otpy.global_._machines.locks import REFUSED, Locks
 from otpy.global_._machines.names import (
     Again,
     Answer,
@@ -102,16 +101,18 @@ class NameServer(GenServer["State"]):
                 state.do(state.names.unregister(name))
                 return Reply(None)
             case (str("lock"), (resource, requester)) if is_hashable(resource):
-                state.lock(Take(from_, resource, requester, from_.pid))
-                return NoReply()
+                answer = state.locks.take(resource, requester, from_.pid)
+                state.watch_locks(from_.pid)
+                return Reply(answer)
             case (str("unlock"), (resource, requester)) if is_hashable(resource):
-                state.lock(GiveBack(from_, resource, requester, from_.pid))
-                return NoReply()
+                state.locks.release(resource, requester, from_.pid)
+                state.watch_locks(from_.pid)
+                return Reply(None)
             case (str("lock" | "unlock" as what), (resource, _)):
                 # It was hashable on the caller's node. Answer, so that the caller does not wait.
                 name = state.node.name
                 LOG.warning("%s: %s of %r, which has no hash here", name, what, resource)
-                return Reply(global_locks.REFUSED if what == "lock" else None)
+                return Reply(REFUSED if what == "lock" else None)
             case (str("sync"),):
                 return Reply(None)
             case (str("sync"), str(peer)):
@@ -143,7 +144,9 @@ class NameServer(GenServer["State"]):
             case SessionUp(peer) if is_node_name(peer):
                 state.began(message)
             case NodeDown(peer) if is_node_name(peer):
-                state.lock(global_locks.NodeDown(peer))
+                for pid in [pid for pid in state.locks.held_by if pid.node == peer]:
+                    state.locks.release_all(pid)
+                    state.watch_locks(pid)
                 state.node_down(peer)
                 state.sessions.pop(peer, None)
             case Down(Ref() as ref, _, reason):
@@ -255,16 +258,12 @@ class State:
         )
         LOG_THREAD.wait()
 
-    def lock(self, event: TableEvent) -> None:
-        """Pass an event to the lock table, and carry out the effects."""
-        for effect in self.locks.handle(event):
-            match effect:
-                case global_locks.Reply(request, value):
-                    gen_server.reply(request, value)
-                case global_locks.Watch(pid):
-                    self.watch("locks", pid, pid)
-                case global_locks.Unwatch(pid):
-                    self.unwatch("locks", pid)
+    def watch_locks(self, pid: Pid) -> None:
+        """Monitor a process for as long as it holds a lock."""
+        if pid in self.locks.held_by:
+            self.watch("locks", pid, pid)
+        else:
+            self.unwatch("locks", pid)
 
     def send(self, node: str, message: Message | Again) -> None:
         """Send a message to the name server of another node."""
@@ -376,7 +375,7 @@ class State:
         if machine == "names":
             self.do(self.names.pid_down(who, reason))
         elif machine == "locks":
-            self.lock(global_locks.PidDown(who))
+            self.locks.release_all(who)
         else:
             self.server_down(who, reason)
 
