@@ -167,16 +167,13 @@ from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.terms.errors import LeaseLost
 
-# Elections in the folder of another subject, which is imported when they are first used.
-_ELSEWHERE = {"BeamGlobal": "otpy.beam._election"}
-
 if TYPE_CHECKING:
     from otpy.beam._election import BeamGlobal
 else:
 
     def __getattr__(name):
-        if name in _ELSEWHERE:
-            return getattr(import_module(_ELSEWHERE[name]), name)
+        if name == "BeamGlobal":  # it is imported late, because it belongs to another subject
+            return import_module("otpy.beam._election").BeamGlobal
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

@@ -126,22 +126,11 @@ from otpy.global_._machines.names import (
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.global_._server import SERVER, NameServer, server_of
 from otpy.terms.defaults import NAMES_PER_MINUTE
-from otpy.terms.errors import (
-    BadArgument,
-    NotDistributed,
-    NotRegistered,
-    NotSendable,
-)
+from otpy.terms.errors import BadArgument, NotDistributed, NotRegistered, NotSendable
 from otpy.terms.names import At, Global, Quorum, quorum_of
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
-
-# A node that stops first ends its processes that hold cluster-wide names, so that another process
-# gets such a name only after the holder's code has stopped.
-#
-# The supervision trees have been stopped gracefully by then. The remaining holders were started
-# without a supervisor, or were killed and have not returned from their code.
 
 LOG = logger("otpy.global")
 random_exit_name = RANDOM_EXIT
@@ -153,8 +142,9 @@ Resolver = ByName[str | Callable[[Any, Pid, Pid], Pid | None]]
 def _end_holders(holders: list[Pid], seconds: float) -> None:
     """End these processes while the node is still connected, and wait until their code has stopped.
 
-    For the first half of ``seconds`` they may shut down, as a supervisor's children do. Then they
-    are killed, and their code has the other half to return.
+    Another process then gets a name only after its holder's code has stopped. The supervision trees
+    have stopped by now, so these holders have no supervisor, or were killed and still run. For the
+    first half of ``seconds`` they may shut down. Then they are killed.
     """
     node = current().node
     waiting = {process.monitor(pid): pid for pid in holders}
@@ -411,12 +401,13 @@ def _resolver_text(resolve: Resolver) -> str:
     )
 
 
-def _register(what: str, name: Any, pid: Any, resolve: Resolver, force: bool) -> bool:
+def _checked_key(what: str, name: Any, pid: object) -> Any:
+    """Check the arguments of a registration, and return the key of its name."""
     check_may_wait(f"global_.{what}")
     key = _key(name)
     if not isinstance(pid, Pid):
         raise BadArgument(f"{what}({shown(name)}, {shown(pid)}): expected a Pid")
-    return _service().register_name(key, pid, _resolver_text(resolve), force)
+    return key
 
 
 def register_name(
@@ -448,19 +439,12 @@ def register_name(
     Raises ``NotAName``, ``BadArgument`` or ``NotDistributed``. In Erlang, this is
     ``global:register_name/3``.
     """
-    if quorum is not None:
-        return _register_leased(name, pid, resolve, quorum)
-    return _register("register_name", name, pid, resolve, False)
-
-
-def _register_leased(name: Any, pid: Any, resolve: Resolver, quorum: Quorum) -> bool:
-    check_may_wait("global_.register_name")
+    key = _checked_key("register_name", name, pid)
+    if quorum is None:
+        return _service().register_name(key, pid, _resolver_text(resolve))
     if resolve != DEFAULT:
         raise BadArgument(f"resolve={shown(resolve)} with a quorum; a lease has no conflicts")
-    key, members_ = _key(name), quorum_of(quorum)
-    if not isinstance(pid, Pid):
-        raise BadArgument(f"register_name({shown(name)}, {shown(pid)}): expected a Pid")
-    return _service().leased(members_).register_name(key, pid)
+    return _service().leased(quorum_of(quorum)).register_name(key, pid)
 
 
 def re_register_name(name: Any, pid: Pid, resolve: Resolver = DEFAULT) -> bool:
@@ -468,7 +452,8 @@ def re_register_name(name: Any, pid: Pid, resolve: Resolver = DEFAULT) -> bool:
 
     Otherwise as ``register_name``.
     """
-    return _register("re_register_name", name, pid, resolve, True)
+    key = _checked_key("re_register_name", name, pid)
+    return _service().register_name(key, pid, _resolver_text(resolve), force=True)
 
 
 def unregister_name(name: Any) -> None:
@@ -485,7 +470,7 @@ def whereis_name(name: Any) -> Pid | None:
 def registered_names() -> list[Any]:
     """Return the names that ``whereis_name`` finds: ``global:registered_names/0``."""
     service = _service()
-    known = dict.fromkeys([*service.names.table, *service.leases.names()])
+    known = dict.fromkeys([*service.names.table, *service.leases.holders.table])
     return [name for name in known if service.whereis_name(name) is not None]
 
 

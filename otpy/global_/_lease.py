@@ -160,10 +160,6 @@ class Leases:
                 return pid
         return None
 
-    def names(self) -> list[Any]:
-        """Return the names that have a holder."""
-        return [name for name in list(self.holders.table) if self.whereis(name) is not None]
-
     def ask(self, node: str, request: tuple[Any, ...], timeout: float | None = None) -> Any:
         """Call the lease server of a node."""
         return gen_server.call(At(SERVER, node), request, timeout)
@@ -228,10 +224,6 @@ class LeasedNames:
     def monitor_name(self, name: Any, pid: Pid, ref: Ref) -> None:
         """Send ``NameFree(ref, name, reason)`` to ``pid`` as soon as the name is free."""
         self.names.monitor_name(name, pid, ref)
-
-    def leased(self, quorum: tuple[str, ...] | int) -> "LeasedNames":
-        """Return the service for another quorum."""
-        return LeasedNames(self.names, self.leases, quorum)
 
 
 def _leases() -> Leases:

@@ -309,20 +309,13 @@ def _configured(quorum: Any) -> Quorum | None:
         return None
 
 
-# The process that starts the lease server of a node, and starts it again when it has ended.
-#
-# It is not a supervisor, because it must never give up: without a lease server the node would
-# still count as a member, but grant nothing.
-#
-# | the lease server                    | the leases that the node's processes hold              |
-# |-------------------------------------|--------------------------------------------------------|
-# | ended or was killed                 | the next server ends them as soon as it starts         |
-# | cannot start (its disk is gone)     | the same; the restarter retries in ``RETRY_PAUSE`` s   |
-# | ends because the restarter ended    | it ends them itself, in ``terminate``                  |
-
-
 class LeaseRestarter(GenServer[Pid | None]):
-    """The restarter. Its state is the lease server, or None while there is none."""
+    """Keeps the lease server running. Its state is that server, or None while there is none.
+
+    It is not a supervisor, because it must never give up: without a lease server the node would
+    still count as a member, but grant nothing. A server that ends with the restarter ends the
+    node's leases in ``terminate``. Otherwise the next server does so, even if its start then fails.
+    """
 
     _otpy_kind = "cluster"  # as the lease server, so that a stopping node kills both in order
 

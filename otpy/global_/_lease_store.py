@@ -23,12 +23,6 @@ from otpy.terms.errors import NodeError
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
-# The folder in which a granter of leases stores its files: a directory, or a simulated one.
-#
-# A file is written under another name, synced and renamed, so that after a crash either the old or
-# the new file is there, complete. The folder and its new parent folders are synced, too. Only one
-# node can use the folder at a time.
-
 LOCK = "lock"
 FORMAT = "otpy lease 1"
 CHECKSUM = "otpy lease checksum 1"
@@ -74,7 +68,12 @@ def checked_folder(state_dir: Any) -> Folder | None:
 
 
 class Directory:
-    """A directory of this machine, to which only its owner has access."""
+    """A ``Folder`` on this machine, to which only its owner has access.
+
+    A file is written under another name, synced and renamed, so that after a crash either the old
+    or the new file is there, complete. The operating system unlocks the directory when this OS
+    process ends, even if forked children run on.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()  # the program may change its current directory
@@ -84,29 +83,19 @@ class Directory:
         return str(self.path)
 
     def take(self) -> bool:
-        """Make the directory so that it survives a crash, and lock it.
-
-        Returns False if another node has locked it, in this OS process or elsewhere. The operating
-        system unlocks it when this OS process ends, even if forked children run on. Raises
-        ``OSError``.
-        """
         make_folder(self.path, parents_mode=0o700)
         return self._lock.take()
 
     def leave(self) -> None:
-        """Unlock the directory."""
         self._lock.leave()
 
     def names(self) -> list[str]:
-        """Return the names of the files, sorted. Raises ``OSError``."""
         return sorted(path.name for path in self.path.iterdir())
 
     def read(self, name: str) -> bytes:
-        """Return the contents of a file. Raises ``OSError``."""
         return (self.path / name).read_bytes()
 
     def put(self, name: str, data: bytes) -> None:
-        """Write a file under another name, sync it and rename it. Raises ``OSError``."""
         path = self.path / name
         draft = path.with_suffix(".new")
         with draft.open("wb") as file:
@@ -117,7 +106,6 @@ class Directory:
         sync_folder(self.path)
 
     def remove(self, name: str) -> None:
-        """Remove a file if it is there. Raises ``OSError``."""
         remove_file(self.path / name)
 
 

@@ -20,16 +20,12 @@ class Activity:
         self.settled = -1  # the last entry that was applied; -1 as long as the cluster has format 1
         self.stopped: str | None = None  # why the member applies no commands
 
-    @property
-    def format(self) -> int:
-        """The format of the cluster."""
-        return 1 if self.settled < 0 else 2
-
     def metrics(self, now: float) -> dict[str, Any]:
         """Return the present command or query, the latest that took long, and why it stands."""
         what, began = self.what, self.began
         busy = None if what is None else (activity_text(what), max(0.0, now - began))
-        return {"busy": busy, "slow": self.slow, "stopped": self.stopped, "format": self.format}
+        format_ = 1 if self.settled < 0 else 2
+        return {"busy": busy, "slow": self.slow, "stopped": self.stopped, "format": format_}
 
     def note(self, what: Any, seconds: float) -> None:
         """Keep a command or query that took long."""

@@ -27,7 +27,7 @@ from otpy.ra._errors import DiskFull, RaftStoreError
 from otpy.ra._machines.messages import Message
 from otpy.ra._machines.state import Write
 from otpy.ra._store import Store
-from otpy.ra._worker import worker
+from otpy.ra._worker import start_worker
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.ra")
@@ -79,11 +79,7 @@ class Disk:
         self.failed = ""
         self._queue: queue.SimpleQueue[WriteRequest | Work | None] = queue.SimpleQueue()
         self._waiting: list[WriteRequest] = []
-        self._thread = worker(self._run, "otpy-ra-disk")
-
-    def start(self) -> None:
-        """Start the thread."""
-        self._thread.start()
+        self._thread = start_worker(self._run, "otpy-ra-disk")
 
     def write(self, order: WriteRequest) -> None:
         """Carry out a write; a member whose write fails gets ``StoreFailed``."""
@@ -132,8 +128,7 @@ class Disk:
     def stop(self, timeout: float | None = 5.0) -> None:
         """Write what waits, close the store and end the thread."""
         self._queue.put(None)
-        if self._thread.is_alive():
-            self._thread.join(timeout)
+        self._thread.join(timeout)
 
     # The thread.
 

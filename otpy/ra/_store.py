@@ -7,12 +7,12 @@ lose and tear writes.
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from otpy.ra._checkpoints import Checkpoints, CheckpointsInMemory
-from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
+from otpy.ra._errors import DiskFull, RaftStoreError
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.messages import Entry, Membership
+from otpy.ra._machines.messages import Membership
 from otpy.ra._machines.state import Identity, Stored, Write
 
 TRIM_ENTRIES = 200  # entries before a snapshot that are removed with one write
@@ -108,27 +108,15 @@ class Store(ABC):
         """Close the store."""
 
 
-@dataclass(slots=True)
-class MemberData:
-    """The data of one member in a ``MemoryStore``."""
-
-    config: MemberConfig
-    snapshot: Snapshot
-    entries: list[Entry] = field(default_factory=list[Entry])
-    term: int = 0
-    vote: str | None = None
-    commit: int = 0
-    identity: Identity | None = None
-
-    def write(self, write: Write) -> None:
-        """Carry out one write."""
-        if write.snapshot is not None:
-            kept = [] if write.received else self.entries
-            self.entries = kept[write.snapshot.index - self.snapshot.index :]
-            self.snapshot = write.snapshot
-        skip = write.first - self.snapshot.index - 1
-        self.entries[max(0, skip) :] = write.entries[max(0, -skip) :]
-        self.term, self.vote, self.commit = write.term, write.vote, write.commit
+def _after(stored: Stored, write: Write) -> Stored:
+    """Return the content of a member's disk after a write."""
+    snapshot, entries = stored.snapshot, list(stored.entries)
+    if write.snapshot is not None:
+        entries = [] if write.received else entries[write.snapshot.index - snapshot.index :]
+        snapshot = write.snapshot
+    skip = write.first - snapshot.index - 1
+    entries[max(0, skip) :] = write.entries[max(0, -skip) :]
+    return Stored(snapshot, entries, write.term, write.vote, write.commit)
 
 
 class MemoryStore(Store):
@@ -136,30 +124,28 @@ class MemoryStore(Store):
 
     def __init__(self) -> None:
         self.checkpoints = CheckpointsInMemory()
-        self.members: dict[str, MemberData] = {}
+        self.members: dict[str, tuple[MemberConfig, Identity | None]] = {}
+        self._stored: dict[str, Stored] = {}
         self.gone: set[str] = set()
         self.aside: dict[str, bytes] = {}
         self._node: str | None = None
         self.full = False  # refuse writes, as a full disk does
         self.broken = False  # fail, as a disk does that loses data
         self.lose_last = False  # the last write was not on the disk when the power failed
-        self._before: list[tuple[MemberData, MemberData]] = []
+        self._before: dict[str, Stored] = {}  # what the last write has replaced
 
     def open(self, node: str) -> list[Found]:
         self._node = node
         if self.lose_last:
-            for kept, before in self._before:
-                for name in ("snapshot", "entries", "term", "vote", "commit"):
-                    setattr(kept, name, getattr(before, name))
+            self._stored.update(self._before)
         self.lose_last = False
         return [found for name in self.members if (found := self.read(name)) is not None]
 
     def read(self, cluster: str) -> Found | None:
-        one = self.members.get(cluster)
-        if one is None:
+        if cluster not in self.members:
             return None
-        stored = Stored(one.snapshot, tuple(one.entries), one.term, one.vote, one.commit)
-        return Found(one.config, stored, identity=one.identity)
+        config, identity = self.members[cluster]
+        return Found(config, self._stored[cluster], identity=identity)
 
     def create(
         self, birth: MemberConfig, identity: Identity | None = None, stored: Stored | None = None
@@ -167,10 +153,9 @@ class MemoryStore(Store):
         self._check()
         if identity is None and self._node is not None:
             identity = Identity(self._node)
-        one = stored or Stored(Snapshot(0, 0, birth.members))
-        self.members[birth.cluster] = MemberData(
-            birth, one.snapshot, list(one.entries), one.term, one.vote, one.commit, identity
-        )
+        self.members[birth.cluster] = birth, identity
+        self._stored[birth.cluster] = stored or Stored(Snapshot(0, 0, birth.members))
+        self._before.pop(birth.cluster, None)
 
     def set_aside(self, name: str, backup: bytes) -> None:
         self._check()
@@ -181,33 +166,24 @@ class MemoryStore(Store):
 
     def delete(self, cluster: str, whole: bool = False) -> None:
         self.checkpoints.forget(cluster)
-        kept = self.members.pop(cluster, None)
-        if kept is not None and whole:
-            self.gone.add(kept.config.uid)
+        self._stored.pop(cluster, None)
+        config, _ = self.members.pop(cluster, (None, None))
+        if config is not None and whole:
+            self.gone.add(config.uid)
 
     def deleted(self, uid: str) -> bool:
         return uid in self.gone
 
     def write(self, batch: Sequence[tuple[str, Write]]) -> None:
         self._check()
-        changed = {
-            cluster: self.members[cluster] for cluster, _ in batch if cluster in self.members
-        }
-        self._before = [
-            (
-                one,
-                MemberData(
-                    one.config, one.snapshot, list(one.entries), one.term, one.vote, one.commit
-                ),
-            )
-            for one in changed.values()
-        ]
+        self._before = {}
         for cluster, write in batch:
-            if cluster in self.members:
-                self.members[cluster].write(write)
+            if (stored := self._stored.get(cluster)) is not None:
+                self._before.setdefault(cluster, stored)
+                self._stored[cluster] = _after(stored, write)
 
     def snapshot(self, cluster: str) -> Snapshot:
-        return self.members[cluster].snapshot
+        return self._stored[cluster].snapshot
 
     def close(self) -> None:
         pass
@@ -217,14 +193,3 @@ class MemoryStore(Store):
             raise RaftStoreError("the store in memory was set to fail")
         if self.full:
             raise DiskFull("the store in memory was set to be full")
-
-
-__all__ = [
-    "DamagedData",
-    "DiskFull",
-    "Found",
-    "MemberConfig",
-    "MemoryStore",
-    "RaftStoreError",
-    "Store",
-]

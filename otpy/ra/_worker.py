@@ -17,47 +17,21 @@ class Folders:
         self.open: Callable[[Path], Store] | None = None
 
 
-class ThreadWorker:
-    """A function that runs on a thread of its own."""
-
-    def __init__(self, run: Callable[[], None], name: str) -> None:
-        self._thread = threading.Thread(target=run, name=name, daemon=True)
-
-    def start(self) -> None:
-        """Start the function."""
-        start_thread(self._thread)
-
-    def is_alive(self) -> bool:
-        """Return whether the function runs."""
-        return self._thread.is_alive()
-
-    def join(self, timeout: float | None = None) -> None:
-        """Wait until the function has returned, for ``timeout`` seconds at most."""
-        self._thread.join(timeout)
-
-
 class SimulatedWorker:
-    """A ``ThreadWorker`` in a simulation, which has no threads. The function runs as a process."""
+    """A process that stands in for a thread, because a simulation has none."""
 
     def __init__(self, run: Callable[[], None]) -> None:
-        self._run = run
-        self._started = False
         self._ended = threading.Event()
+        spawn(self._body, run)
 
-    def start(self) -> None:
-        """Start the function."""
-        self._started = True
-        spawn(self._body)
-
-    def _body(self) -> None:
+    def _body(self, run: Callable[[], None]) -> None:
         try:
-            self._run()
+            run()
         finally:
             self._ended.set()
 
     def is_alive(self) -> bool:
-        """Return whether the function runs."""
-        return self._started and not self._ended.is_set()
+        return not self._ended.is_set()
 
     def join(self, timeout: float | None = None) -> None:
         """Wait until the function has returned. A node that stops has ended its process already."""
@@ -66,7 +40,11 @@ class SimulatedWorker:
             self._ended.wait(timeout)
 
 
-def worker(run: Callable[[], None], name: str) -> ThreadWorker | SimulatedWorker:
-    """Return the worker that suits the current node; it is not started yet."""
+def start_worker(run: Callable[[], None], name: str) -> threading.Thread | SimulatedWorker:
+    """Run a function on a thread of its own, or in a simulation as a process."""
     me = current_or_none()
-    return SimulatedWorker(run) if me is not None and me.node.simulated else ThreadWorker(run, name)
+    if me is not None and me.node.simulated:
+        return SimulatedWorker(run)
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    start_thread(thread)
+    return thread

@@ -118,7 +118,6 @@ class TightStore(MemoryStore):
 def test_ra_09_a_write_that_waits_for_space_reaches_no_new_member_of_its_name():
     store, written = TightStore(), []
     disk = Disk(store, None)
-    disk.start()
     disk.ask(lambda: store.create(CONFIG))
     store.tight = True
     disk.write(WriteRequest("old", "bank", write(1, entries(3)), None, written.append))
@@ -144,7 +143,6 @@ def test_rlog_02_what_waits_while_the_disk_syncs_is_one_step():
             super().write(batch)
 
     disk = Disk(SlowStore(), None)
-    disk.start()
     disk.write(WriteRequest("first", "bank", write(1, entries(1)), None, print))
     assert syncs.wait(60)
     for cluster in ("shop", "bank", "club"):

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy._runtime._ending import origins
 from otpy._runtime.tasks import awaited_result
@@ -16,7 +16,6 @@ from otpy.terms.errors import BadArgument, OtpyError
 # transaction is not refused, and a successor waits for it once it is prepared. Check with
 # tests/election/fence/test_connections.py.
 
-T = TypeVar("T")
 ABORT = "DO $$ BEGIN RAISE 'otpy: the fence has refused this transaction'; END $$"
 
 
@@ -72,6 +71,6 @@ class AsyncConnectionGuard(ConnectionGuard):
     def undo(self) -> None:
         awaited_result(self.driver.rollback())
 
-    def wait_for(self, function: Callable[..., T], *args: Any) -> T:
+    def wait_for[T](self, function: Callable[..., T], *args: Any) -> T:
         result: T = awaited_result(asyncio.to_thread(super().wait_for, function, *args))
         return result

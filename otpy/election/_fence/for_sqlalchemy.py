@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import ref
 
 from sqlalchemy import Connection, Engine
@@ -26,7 +26,6 @@ from otpy.terms.errors import BadArgument, LeaseLost
 # leader's statements through that driver raise AttributeError. Check with
 # tests/election/fence/test_engines.py.
 
-T = TypeVar("T")
 DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pg8000")
 KEY = "otpy_fence"  # the key of the ``Transaction`` in a connection's ``info``
 
@@ -195,6 +194,6 @@ class EngineGuard(Guard):
 
     undo = roll_back
 
-    def wait_for(self, function: Callable[..., T], *args: Any) -> T:
+    def wait_for[T](self, function: Callable[..., T], *args: Any) -> T:
         call = partial(super().wait_for, function, *args)
         return await_only(asyncio.to_thread(call)) if self.dialect.is_async else call()

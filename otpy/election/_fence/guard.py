@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from weakref import WeakKeyDictionary
 
 from otpy._runtime._ending import origins
@@ -28,8 +28,6 @@ from otpy.election._fence.places import (
 from otpy.election._fence.statements import first_word, has_query, is_control, text_of
 from otpy.election._reports import LOG
 from otpy.terms.errors import BadArgument, LeaseLost, OtpyError
-
-T = TypeVar("T")
 
 IDLE = 0  # libpq's transaction status when no transaction is open
 NOT_WRITABLE = "25006"  # the SQLSTATE of a write in a read-only transaction
@@ -118,7 +116,7 @@ class Guard(ABC):
     def roll_back(self) -> None:
         """Roll back a transaction that the fence has refused."""
 
-    def wait_for(self, function: Callable[..., T], *args: Any) -> T:
+    def wait_for[T](self, function: Callable[..., T], *args: Any) -> T:
         """Call a function of ``leases.py`` that may block."""
         return origins.with_terms(function, *args)
 
@@ -129,7 +127,7 @@ class Guard(ABC):
 
     # Statements and commits.
 
-    def execute(self, statement: object, run: Callable[[], T]) -> T:
+    def execute[T](self, statement: object, run: Callable[[], T]) -> T:
         """Call ``run``, which sends the user's statement. In a term, mark its transaction first."""
         text, transaction = text_of(statement), self.transaction
         if not self.is_sqlite and self.is_idle():
@@ -151,7 +149,7 @@ class Guard(ABC):
             if end and (not end["savepoint"] or transaction.may_have_older_savepoint):
                 transaction.marks = []
 
-    def _execute(self, text: str, run: Callable[[], T]) -> T:
+    def _execute[T](self, text: str, run: Callable[[], T]) -> T:
         marks = self.needed_marks(text)
         if not marks:
             self.transaction.may_have_query = True
@@ -231,7 +229,7 @@ class Guard(ABC):
             self.send("COMMIT")
             self.transaction.begin()
 
-    def _in_own_transaction(self, marks: Marks, text: str, run: Callable[[], T]) -> T:
+    def _in_own_transaction[T](self, marks: Marks, text: str, run: Callable[[], T]) -> T:
         """Run an autocommit statement in a transaction, or without one if it allows none."""
         try:
             with self._own_transaction(marks, text):
@@ -309,7 +307,7 @@ class Guard(ABC):
             known[mark.place] = reach, mark
         return reach
 
-    def _inquire(self, find: Callable[..., T], place: Place) -> T:
+    def _inquire[T](self, find: Callable[..., T], place: Place) -> T:
         was_idle = self.is_idle()
         try:
             return find(self.send, place, partial(self.wait_for, has_started_at, place))

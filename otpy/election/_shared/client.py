@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from otpy import process
 from otpy._runtime._current import current
@@ -14,8 +14,6 @@ from otpy.election._shared.service import Services, ask_service
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import ReceiveTimeout, StoreError
 
-L = TypeVar("L", bound=Link)
-T = TypeVar("T")
 LOCK_PAUSES = Doubling(0.002, 0.25)  # seconds until a request that has met a lock is repeated
 # A caller waits a little longer than its worker, whose error says more than a timeout would.
 GRACE_SHARE = 0.2
@@ -43,7 +41,7 @@ def running_pool(open_link: Callable[[Url], Link], url: Url) -> Pool | None:
     return pool if isinstance(pool, Pool) else None
 
 
-class Client(Generic[L]):
+class Client[L: Link]:
     """The requests of one candidate. ``open_link(url)`` returns a connection that is not open."""
 
     def __init__(self, open_link: Callable[[Url], L], url: Url, candidate: str) -> None:
@@ -56,14 +54,14 @@ class Client(Generic[L]):
         pool = running_pool(self.open_link, self.url)
         return max(self.open_link(self.url).server_count, 1 if pool is None else pool.server_count)
 
-    def ask(self, run: Callable[[L, Job], T], until: float) -> T:
+    def ask[T](self, run: Callable[[L, Job], T], until: float) -> T:
         """Have a worker call ``run`` with its connection, and return the result.
 
         Raises what ``run`` raises, and ``StoreError`` if there is no answer by ``until``.
         """
         return self.ask_together(None, lambda link, job: [run(link, job)], None, until)
 
-    def ask_together(
+    def ask_together[T](
         self,
         batch: Hashable,
         run: Callable[[L, Job], Sequence[T | StoreError]],

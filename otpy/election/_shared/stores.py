@@ -2,7 +2,6 @@
 
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, TypeVar
 
 from otpy._runtime._current import current
 from otpy._runtime._mistakes import warn_once
@@ -15,11 +14,10 @@ from otpy.election._shared.pool import Link, Locked
 from otpy.election.store import Acquired, Lost, Now, Store, StoreElection, Taken, Undecided
 
 LOG = logger("otpy.election")
-L = TypeVar("L", bound=Link)
 BUSY_PAUSE = 0.05  # seconds until a candidate asks again after its request has found no room
 
 
-class SharedStore(Store[int], Generic[L]):
+class SharedStore[L: Link](Store[int]):
     """The requests of one candidate; its session is the token."""
 
     _otpy_needs_thread = False
@@ -55,7 +53,7 @@ class SharedStore(Store[int], Generic[L]):
         return self.client.server_count
 
 
-class TableStore(SharedStore[L], RowStore):
+class TableStore[L: Link](SharedStore[L], RowStore):
     """A store whose keys are the rows of an SQL table."""
 
     has_asked = False  # whether the server has accepted a request for the row

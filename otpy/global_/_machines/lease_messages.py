@@ -22,15 +22,13 @@ from otpy.terms.pid import Pid
 from otpy.terms.typed_decoding import converter
 from otpy.terms.values import is_hashable, is_tuple
 
-HELD, BEHIND, STALE, OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER = (
-    "held",  # promised to another process, or the granter has just started
-    "behind",  # a greater token was promised
-    "stale",  # the members have changed since
-    "other_quorum",  # the granter knows other members, or another quorum size
-    "other_lease",  # the granter has another lease time
-    "crowded",  # more nodes are running than the quorum's size
-    "no_member",  # the granter is not one of the members
-)
+HELD = "held"  # promised to another process, or the granter has just started
+BEHIND = "behind"  # a greater token was promised
+STALE = "stale"  # the members have changed since
+OTHER_QUORUM = "other_quorum"  # the granter knows other members, or another quorum size
+OTHER_LEASE = "other_lease"  # the granter has another lease time
+CROWDED = "crowded"  # more nodes are running than the quorum's size
+NO_MEMBER = "no_member"  # the granter is not one of the members
 MISCONFIGURATIONS = (OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER)  # waiting does not help
 
 Count = Annotated[int, msgspec.Meta(ge=0)]

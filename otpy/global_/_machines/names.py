@@ -261,12 +261,10 @@ Effect = Send | Answer | Watch | Unwatch | Freed | ExitPid | Notify | Resolve | 
 Effects = list[Effect]
 
 
-DEFAULT, RANDOM_EXIT, RANDOM_NOTIFY, NOTIFY_ALL = (
-    "default",
-    "random_exit",
-    "random_notify",
-    "notify_all",
-)
+DEFAULT = "default"
+RANDOM_EXIT = "random_exit"
+RANDOM_NOTIFY = "random_notify"
+NOTIFY_ALL = "notify_all"
 BUILT_IN = (DEFAULT, RANDOM_EXIT, RANDOM_NOTIFY, NOTIFY_ALL)
 
 
@@ -669,17 +667,14 @@ class Names(msgspec.Struct):
                 if mine == first:
                     effects.append(Resolve(name, first, second, how))
             elif how == NOTIFY_ALL:
-                conflict = Notify(mine, ("global_name_conflict", name, pid))
-                effects += self._lost(name, mine, conflict)
+                effects += self._withdraw(name, mine, "name_conflict")
+                effects.append(Notify(mine, ("global_name_conflict", name, pid)))
                 effects.append(Lost(name, None, mine, how))
             elif mine == second:
-                effects += self._lost(name, mine, _fate(how, name, mine, first))
+                effects += self._withdraw(name, mine, "name_conflict")
+                effects.append(_fate(how, name, mine, first))
                 effects.append(Lost(name, first, mine, how))
         return effects
-
-    def _lost(self, name: Any, mine: Pid, fate: Effect) -> Effects:
-        """Withdraw our claim, whose process held the name."""
-        return [*self._withdraw(name, mine, "name_conflict"), fate]
 
     def _withdraw_pending(self, name: Any, mine: Pid, winner: Pid) -> Effects:
         """Withdraw our unconfirmed claim. Its process only learns that it did not get the name."""

@@ -7,7 +7,7 @@ several messages, so this counts. The nodes of a cluster may run different relea
 tag nor the fields of a message may change.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from operator import itemgetter
 
 import msgspec
@@ -18,7 +18,7 @@ NOTHING, COMMAND, MEMBERS = 0, 1, 2  # the kinds of entries
 
 Entry = tuple[int, int, bytes]
 _data = itemgetter(2)
-_entries = msgspec.msgpack.Decoder(list[Entry])
+read_entries: Callable[[bytes], list[Entry]] = msgspec.msgpack.Decoder(list[Entry]).decode
 pack = msgspec.msgpack.Encoder().encode
 
 
@@ -43,17 +43,7 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
 
 
 NEVER = -1
-_membership = msgspec.msgpack.Decoder(Membership)
-
-
-def read_membership(data: bytes) -> Membership:
-    """Return the membership that an entry has as its data. Raises ``ValueError``."""
-    return _membership.decode(data)
-
-
-def read_entries(data: bytes) -> list[Entry]:
-    """Return the entries of a message. Raises ``ValueError``."""
-    return _entries.decode(data)
+read_membership = msgspec.msgpack.Decoder(Membership).decode
 
 
 def weight_of(entries: Iterable[Entry]) -> int:

@@ -22,7 +22,6 @@ from typing import Any, assert_never
 
 from otpy.ra._machines.elections import Elections
 from otpy.ra._machines.hand_over import HandOver
-from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.membership import Members, Wanted
 from otpy.ra._machines.messages import (
     COMMAND,
@@ -31,7 +30,6 @@ from otpy.ra._machines.messages import (
     AskPreVote,
     AskVote,
     Install,
-    Membership,
     Message,
     PreVote,
     Refused,
@@ -41,7 +39,7 @@ from otpy.ra._machines.messages import (
 from otpy.ra._machines.messages import Vote as VoteMessage
 from otpy.ra._machines.reads import Reads
 from otpy.ra._machines.snapshots import Snapshots
-from otpy.ra._machines.state import Effect, Send, Stored
+from otpy.ra._machines.state import Effect, Send
 
 
 class Raft(Elections, Reads, Members, Snapshots, HandOver):
@@ -220,6 +218,3 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         self.report()
         effects, self.effects = self.effects, []
         return effects
-
-
-__all__ = ["Membership", "Raft", "Snapshot", "Stored"]

@@ -43,8 +43,6 @@ class Reads(Replication):
 
     def settle_reads(self) -> None:
         """Hand over the reads that are confirmed, and begin the next round."""
-        if not self.reads:
-            return
         if self.role != "leader":
             self.effects.append(ReadsLost([key for _, _, keys in self.reads for key in keys]))
             self.reads.clear()

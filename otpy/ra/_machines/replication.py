@@ -67,8 +67,6 @@ class Replication(State):
 
     def replicate(self) -> None:
         """Send each member the entries that it lacks, as far as its mode allows."""
-        if self.role != "leader":
-            return
         log = self.log
         for name, peer in self.peers.items():
             if peer.next > log.last and peer.mode == "replicate":
