@@ -102,7 +102,6 @@ class LeaderLoop(Loop):
         self.former: FormerTerm | None = None  # None until it has surrendered a fenced term
 
     def election_options(self) -> Options:
-        """Return the options for the elector."""
         options: Options = self.module._otpy_options()
         return options
 
@@ -139,7 +138,6 @@ class LeaderLoop(Loop):
 
     @handles_message
     def handle(self, item: Any) -> Any:
-        """Handle one item of the mailbox."""
         kind = type_of(item)
         if self.former is not None:
             is_unasked = self.lease is None and kind not in REQUESTS and kind not in SIGNALS
@@ -171,7 +169,6 @@ class LeaderLoop(Loop):
         return term.why is not None or term is self.resigned or not lease._lasts()
 
     def _postpone(self, item: Any) -> None:
-        """Put an item back at the front of the mailbox."""
         hold(self.proc, item)
         put_back(self.proc)
 

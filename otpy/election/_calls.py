@@ -59,7 +59,6 @@ class KnownLeaders:
         self._by_name: dict[Any, list[KnownLeader]] = {}  # an election may have no hash
 
     def of(self, node: Node, election: StoreElection) -> KnownLeader:
-        """Return the record of an election."""
         if len(self._by_name) > MAX_KNOWN:
             self._by_name = {}
         records = self._by_name.setdefault(repr(election.name), [])

@@ -199,7 +199,6 @@ class Api:
         self.token = Credential("token", election.token, now)
 
     def get(self, until: float) -> Lease | None:
-        """Return the Lease, or None if there is none."""
         answer = self._ask("GET", f"{self.leases}/{self.name}", until)
         return None if answer.status == 404 else answer.json
 

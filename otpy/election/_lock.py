@@ -139,7 +139,6 @@ class LockKeeper:
         self._released = threading.Event()
 
     def start(self) -> None:
-        """Start the thread."""
         threading.Thread(target=self._run, name="otpy-once-lock", daemon=True).start()
 
     def release(self) -> None:

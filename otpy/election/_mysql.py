@@ -193,7 +193,6 @@ class MySQLStore(TableStore["Primary"]):
             listener.poll(self._ended_terms)
 
     def ask(self, statements: str, until: float, **values: Any) -> "list[Result]":
-        """Return the result of each statement."""
         return self.client.ask(partial(self._run, statements=statements, **values), until)
 
     def _give_back(self, statements: str, name: str, token: int, until: float) -> None:
@@ -313,7 +312,6 @@ def _check_settings(primary: "Primary", job: Job) -> None:
 
 
 def _rows(result: "Result") -> dict[str, Row]:
-    """Return the rows in a result of ``READ``."""
     return {
         name.decode(): Row(candidate.decode(errors="replace"), token, left / MICROSECONDS)
         for name, candidate, token, left, _ in result.rows

@@ -59,7 +59,6 @@ class GlobalElection(StoreElection):
 
     @classmethod
     def of(cls, name: Global) -> "GlobalElection":
-        """Return the election for a name."""
         return cls(name.name, name.quorum)
 
     def __post_init__(self) -> None:

@@ -181,7 +181,6 @@ class Turn(ChildCandidate):
             process.spawn(_ask_store, self.chosen, process.self_pid())
 
     def report_wait(self, cause: str) -> None:
-        """State the present cause of the wait."""
         text = (
             f"{current().node.name}: the start waits for its turn to run {self.function} in the "
             f"election {shown(self.chosen.name)}, because {cause}"

@@ -181,7 +181,6 @@ class RedisStore(SharedStore["Primary"]):
         return Holder(reply.holder, reply.token) if reply.holder else None
 
     def ask(self, what: str, token: int, until: float) -> Reply:
-        """Call the script."""
         call, batch = Call(self.name, what, self.candidate, token), (what, self.ttl, self.now)
         return self.client.ask_together(batch, self._call_all, call, until, what == "renew")
 

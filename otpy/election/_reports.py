@@ -173,7 +173,6 @@ class Reports:
         self._check_token(token)
 
     def elected(self, term: TermRecord) -> None:
-        """Report the beginning of a term."""
         self.since = self.node.clock.boottime()
         left = None if term.until == FOREVER else term.until - self.since
         self._emit("elected", term.token, seconds_left=left)
@@ -188,7 +187,6 @@ class Reports:
         self._emit("renewal_failed", token, seconds_left=left, reason=cause_text(error))
 
     def ended(self, term: TermRecord, why: Why) -> None:
-        """Report the end of a term."""
         self.follows = True
         LOG.info("%s no longer leads %r (%s)", self.node.name, self.name, why)
         self._emit("surrendered", term.token, seconds_left=0.0, reason=why)
@@ -209,7 +207,6 @@ class Reports:
             )
 
     def _emit(self, event: str, token: int | None, **data: Any) -> None:
-        """Emit a telemetry event of this election."""
         self.node.events.emit(
             event,
             election=self.label,

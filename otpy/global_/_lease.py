@@ -80,7 +80,6 @@ class Lease(_base_lease.Lease):
 
 
 def check_lease_time(seconds: Any) -> None:
-    """Raise ``BadArgument`` if ``seconds`` is not a valid length of a lease."""
     if not is_seconds(seconds) or not 0 < seconds < float("inf"):
         raise BadArgument(f"lease_time={shown(seconds)}; expected a number of seconds above 0")
 
@@ -208,11 +207,9 @@ class LeasedNames:
         gen_server.cast(SERVER, ("decline", name, pid))
 
     def unregister_name(self, name: Any) -> None:
-        """Release the lease."""
         self.names.unregister_name(name)
 
     def whereis_name(self, name: Any) -> Pid | None:
-        """Return the holder, or None."""
         found: Pid | None = self.names.whereis_name(name)
         return found
 

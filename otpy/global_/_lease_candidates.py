@@ -183,11 +183,9 @@ class Candidates:
                 process.send(pid, NameFree(ref, one.name, one.reason))
 
     def of(self, name: Any) -> list[Candidacy]:
-        """Return the candidacies for a name."""
         return [one for (wanted, _), one in self.candidacies.items() if wanted == name]
 
     def holding(self, name: Any) -> Candidacy | None:
-        """Return the candidacy of the process of this node that holds the name, or None."""
         return next((one for one in self.of(name) if one.candidate.state == HOLDING), None)
 
     # Registrations.

@@ -133,7 +133,6 @@ class LeaseServerState(Candidates):
                     assert_never(effect)
 
     def write(self, record: Record) -> bool:
-        """Write a record to the disk; return whether that succeeded."""
         store = self.service.store
         assert store is not None
         if self.disk(f"the promise of {record.name!r}", "is not given", store.write, record):

@@ -299,7 +299,6 @@ class State:
             self.refs[ref] = (machine, who)
 
     def unwatch(self, machine: str, who: Any) -> None:
-        """Undo ``watch``."""
         ref = self.watched.pop((machine, who), None)
         if ref is not None:
             del self.refs[ref]

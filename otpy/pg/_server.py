@@ -384,7 +384,6 @@ class State:
             self.refs[ref] = pid
 
     def unwatch(self, pid: Pid) -> None:
-        """Undo ``watch``."""
         ref = self.watched.pop(pid, None)
         if ref is not None:
             del self.refs[ref]

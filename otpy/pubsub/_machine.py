@@ -49,7 +49,6 @@ class Subscriptions:
                 del self.held[pid]
 
     def forget(self, pid: Pid) -> None:
-        """Remove all subscriptions of a process."""
         for topic in self.held.pop(pid, {}):
             self._remove(pid, topic)
 

@@ -37,14 +37,12 @@ class Addresses:
         self.tags = (named,) if self.moved else (uid, named)  # the tags of this member's messages
 
     def node_of(self, name: str) -> str:
-        """Return the node of a member."""
         moved = self.moved
         if not moved:
             return name
         return moved.get(name) or (ABSENT + name if name in moved.values() else name)
 
     def nodes_of(self, names: Iterable[str]) -> tuple[str, ...]:
-        """Return the nodes of members."""
         return tuple(map(self.node_of, names))
 
     def name_of(self, node: str) -> str:

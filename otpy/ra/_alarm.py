@@ -28,7 +28,6 @@ class Alarm:
             self.at, self.ref = at, process.send_after(self.me.pid, self.message, after)
 
     def cancel(self) -> None:
-        """Cancel the timer, if there is one."""
         if self.ref is not None:
             process.cancel_timer(self.ref)
         self.reset()

@@ -145,7 +145,6 @@ class Answering:
             )
 
     def answer(self, caller: From, reply: Any) -> None:
-        """Answer the caller of a command."""
         self.reply(caller, (*answer_of(reply), self.leader))
 
     def reply(self, caller: From, answer: Any) -> None:

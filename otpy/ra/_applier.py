@@ -262,7 +262,6 @@ class Applying:
 
     @property
     def state(self) -> Any:
-        """The replicated state."""
         return self.replicated.state
 
     @property

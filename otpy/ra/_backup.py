@@ -65,7 +65,6 @@ class Backup(msgspec.Struct, omit_defaults=True):
         return _read_backup(rest[32:])
 
     def encode(self) -> bytes:
-        """Return the content of the file."""
         body = pack(self)
         return HEADER + hashlib.sha256(body).digest() + body
 

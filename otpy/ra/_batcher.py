@@ -129,7 +129,6 @@ class Batchers:
         return batcher
 
     def send(self, batcher: Process, target: At, commands: list[BatchedCommand]) -> None:
-        """Send commands to a member in the name of a batcher."""
         member = self.members.setdefault(target, target)
         batcher.node.delivery.stream_as(
             batcher.pid, member, pack(CommandBatch(batcher.pid, commands))

@@ -19,7 +19,6 @@ class Reporter:
         self.index, self.members = raft.commit, raft.log.members_at(raft.commit)
 
     def log(self, text: str) -> None:
-        """Log a change, with the names of the cluster and of this node."""
         LOG.info("%s on %s: %s", self.addresses.cluster, self.addresses.node.name, text)
 
     def role_changed(self, role: Role, term: int, leader: str | None) -> None:

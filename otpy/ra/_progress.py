@@ -104,7 +104,6 @@ class Progress:
                 pass  # a full disk: the older records are still true
 
     def close(self) -> None:
-        """Close the file."""
         file, self._file = self._file, None
         if file is not None:
             os.close(file)

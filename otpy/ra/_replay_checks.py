@@ -125,7 +125,6 @@ class ReplayChecks:
         allowance.spend(began, self.cost)
 
     def store(self, data: bytes) -> None:
-        """Overwrite the stored record."""
         with suppress(OSError):  # a full disk, which the member reports
             self.applying.checkpoints.write_digest(self.applying.cluster, data)
 

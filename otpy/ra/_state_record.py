@@ -46,7 +46,6 @@ class StateRecord(msgspec.Struct, frozen=True):
             return None
 
     def encode(self) -> bytes:
-        """Return the content of the file."""
         body = pack(self)
         return HEADER + SEAL.pack(len(body), zlib.crc32(body)) + body
 

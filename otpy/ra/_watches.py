@@ -75,7 +75,6 @@ class Watches:
             process.demonitor(ref)
 
     def drop_timer(self, name: Any) -> None:
-        """Cancel a timer, if there is one."""
         if name in self.timers:
             process.cancel_timer(self.timers.pop(name)[1])
 

@@ -142,7 +142,6 @@ def copy_with_debug(name: str, method: Method, cursor: Any, /, *args: Any, **nam
 
 
 def commit(method: Method, database: Any) -> None:
-    """Call the method that commits."""
     if (guard := _guard(database)) is None:
         method(database)
         return

@@ -53,7 +53,6 @@ class DialectFence:
         self.watched = set[ref[Transaction]]()
 
     def wrappers(self) -> dict[str, Callable[..., None]]:
-        """Return the wrapper for each method of the dialect."""
         return {
             "do_begin": self._forgetting,
             "do_rollback": self._forgetting,

@@ -109,7 +109,6 @@ class ReadOnly:
 
 
 def lock_key(text: str) -> int:
-    """Return the key of an advisory lock for a text."""
     return int.from_bytes(hashlib.sha256(text.encode()).digest()[:8]) >> 1
 
 

@@ -57,7 +57,6 @@ class Job:
 
     @property
     def values(self) -> list[Any]:
-        """The value of each request."""
         return [request.value for request in self.requests]
 
     @property

@@ -54,7 +54,6 @@ class Service(ABC):
         return None
 
     def answer(self, question: Question, value: object) -> None:
-        """Send a result to the caller."""
         self.node.delivery.put_message(question.caller, Result(question, value))
 
     def run(self, key: Hashable, first_user: Pid) -> None:
@@ -101,7 +100,6 @@ class Services:
             return service
 
     def remove(self, key: Hashable, service: Service) -> None:
-        """Forget a service that ends."""
         with self._lock:
             if self.running.get(key) is service:
                 del self.running[key]

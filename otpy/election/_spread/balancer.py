@@ -127,13 +127,11 @@ class Balancer:
     # What electors report.
 
     def add(self, elector: Elector, store: RowStore) -> None:
-        """Add a candidate."""
         self.stores[elector] = store
         if self.pid is None:
             self.pid = launch(current(), "kernel", self._run)[0].pid
 
     def remove(self, elector: Elector) -> None:
-        """Remove a candidate that has ended."""
         del self.stores[elector]
         if not self.stores and self.pid is not None:
             process.exit(self.pid, KILL)

@@ -144,7 +144,6 @@ class Granter:
         return lease * (1 + EPSILON) / (1 - EPSILON)
 
     def node_up(self, peer: str) -> None:
-        """Add a node that came up."""
         self.peers[peer] = None
 
     def node_down(self, peer: str) -> None:

@@ -31,12 +31,10 @@ class Holders:
         self.watchers: dict[Any, list[Watcher]] = {}
 
     def held(self, name: Any, pid: Pid, token: int) -> None:
-        """Add a holder of the name."""
         self.last.pop(name, None)
         self.table.setdefault(name, {})[pid] = token
 
     def gone(self, name: Any, pid: Pid, reason: Any) -> list[Freed]:
-        """Remove a holder of the name."""
         pids = self.table.get(name)
         if pids is None or pids.pop(pid, None) is None or pids:
             return []

@@ -323,7 +323,6 @@ class Names(msgspec.Struct):
         self.node = node
 
     def holder(self, name: Any) -> Pid | None:
-        """Return the process that holds the name, or None."""
         claims = self.table.get(name)
         return min(claims) if claims else None
 

@@ -75,7 +75,6 @@ class Comparison:
         return (digest.index, digest.round) > (self.index, self.round)
 
     def add(self, member: str, digest: Digest) -> None:
-        """Note the digest of a member."""
         if self.precedes(digest):
             self.index, self.round, self.digests = digest.index, digest.round, {}
         if (digest.index, digest.round) == (self.index, self.round):

@@ -31,7 +31,6 @@ class Allowance:
         self.available_at = -math.inf
 
     def spend(self, now: float, seconds: float) -> None:
-        """Pay for a digest."""
         start = max(self.available_at, now - PAUSE_FACTOR * SAVED_UP)
         self.available_at = start + PAUSE_FACTOR * max(seconds, LEAST_COST)
 

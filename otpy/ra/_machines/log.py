@@ -46,7 +46,6 @@ class Log:
 
     @property
     def last_term(self) -> int:
-        """The term of the last entry."""
         return self.entries[-1][0] if self.entries else self.base_term
 
     def term(self, index: int) -> int | None:
@@ -73,7 +72,6 @@ class Log:
         )
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries at the end."""
         if MEMBERS in map(KIND, entries):
             for index, (_, kind, data) in enumerate(entries, self.last + 1):
                 if kind == MEMBERS:

@@ -47,7 +47,6 @@ read_membership = msgspec.msgpack.Decoder(Membership).decode
 
 
 def weight_of(entries: Iterable[Entry]) -> int:
-    """Return the bytes of the data of entries."""
     return sum(map(len, map(_data, entries)))
 
 

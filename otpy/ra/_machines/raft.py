@@ -134,13 +134,11 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         return self.settle()
 
     def change(self, wanted: Wanted, now: float, draw: float) -> list[Effect]:
-        """Add or remove a member."""
         self.event(now, draw)
         self.change_members(wanted)
         return self.settle()
 
     def transfer(self, key: Any, to: str, now: float, draw: float) -> list[Effect]:
-        """Hand leadership over."""
         self.event(now, draw)
         self.hand_over(key, to)
         return self.settle()
