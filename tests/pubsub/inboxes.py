@@ -64,6 +64,15 @@ def missed():
     return [kept.data for kept in current().node.events.kept.since(0, "broadcast_missed")]
 
 
+def numbers_in_one_list(name):
+    """Broadcast one list again and again until ten messages wait; return the count of all."""
+    backlogs, message = _pubsub_server.find(current().node, name).backlogs, [0, bytes(100_000)]
+    while not any(len(one.waiting) >= 10 for one in list(backlogs.values())):
+        pubsub.broadcast(name, TOPIC, message)
+        message[0] += 1
+    return message[0]
+
+
 def limit_backlog(name, size):
     _pubsub_server.find(current().node, name).backlog_limit = size
 

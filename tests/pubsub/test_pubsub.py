@@ -248,6 +248,15 @@ def test_exb_11_a_frozen_node_delays_nobody_and_an_event_reports_what_it_missed(
     assert (event["pubsub"], event["peer"]) == (name, cluster.name("b"))
 
 
+def test_a_message_that_waits_for_a_slow_node_arrives_as_it_was_sent(three):
+    cluster, name, inbox = three
+    cluster.pause("b")
+    count = cluster.call("a", inboxes.numbers_in_one_list, name)
+    cluster.resume("b")
+    cluster.wait_for(lambda: len(numbers_at_b(cluster, inbox)) == count)
+    assert numbers_at_b(cluster, inbox) == list(range(count))
+
+
 def numbers_at_b(cluster, inbox):
     return cluster.call("b", inboxes.received_numbers, inbox)
 
