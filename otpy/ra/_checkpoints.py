@@ -20,6 +20,7 @@ import msgspec
 
 from otpy._runtime.logger import logger
 from otpy._system.files import BINARY, remove_file, replace_file, sync_folder
+from otpy.ra._errors import RaftStoreError
 from otpy.ra._machines.epochs import lineage
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack, read_membership
@@ -56,7 +57,7 @@ class Checkpoints(ABC):
 
     @abstractmethod
     def read_digest(self, cluster: str) -> bytes:
-        """Return a member's digest file, or no bytes if it cannot be read."""
+        """Return a member's digest file, or no bytes if it has none. Raises ``RaftStoreError``."""
 
     def keep(self, cluster: str, uid: str, one: Snapshot, most: int = 1) -> None:
         """Write a checkpoint, and remove earlier ones so that about ``most`` remain.
@@ -172,8 +173,14 @@ class CheckpointFiles(Checkpoints):
     def read_digest(self, cluster: str) -> bytes:
         try:
             return self._digest_path(cluster).read_bytes()
-        except OSError:
+        except FileNotFoundError:
             return b""
+        except OSError as error:
+            raise RaftStoreError(
+                f"the digest that checks a replay cannot be read: {error}. Make that file readable "
+                f"and call ra.restart_server({cluster!r}). If you delete the file instead, the "
+                "next replay is not checked"
+            ) from None
 
     def _digest_path(self, cluster: str) -> Path:
         if cluster not in self._digest_paths:

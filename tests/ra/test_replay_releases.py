@@ -160,15 +160,24 @@ def test_a_leader_of_the_latest_release_survives_a_request_to_accept(programs):
     assert programs.command("b", "'lamp'") == 1
 
 
-@pytest.mark.parametrize("damage", ["torn", "folder"])
-def test_a_damaged_file_stops_no_member(programs, damage):
+def test_a_member_does_not_start_while_its_file_cannot_be_read(programs):
     kill_after_an_order(programs)
     (path,) = (programs.folder / "a" / "checkpoints").glob("*-digest")
-    if damage == "torn":
-        path.write_bytes(path.read_bytes()[:-4] + bytes(4))
-    else:
-        path.unlink()
-        path.mkdir()
+    aside = path.rename(programs.folder / "aside")
+    path.mkdir()  # root could read a file without permissions
+    programs.start("a", DEARER)
+    assert "checks a replay cannot be read" in programs.problems("a", "raft_member_down")
+    assert "Traceback" not in programs.log("a")
+    path.rmdir()
+    aside.rename(path)
+    programs.ask("a", "ra.restart_server('shop')")
+    assert "give a different state" in programs.query("a", CENTS)["text"]
+
+
+def test_a_torn_file_stops_no_member(programs):
+    kill_after_an_order(programs)
+    (path,) = (programs.folder / "a" / "checkpoints").glob("*-digest")
+    path.write_bytes(path.read_bytes()[:-4] + bytes(4))
     programs.start("a", SHOP)
     assert programs.command("a", "'desk'") == 2
 
