@@ -9,6 +9,8 @@ import pytest
 
 from otpy import BadArgument, Stop, election, gen_server, process, supervisor
 from otpy._runtime._current import current
+from otpy.election._stand_ins import StandInStore
+from otpy.terms.errors import StoreError
 from otpy.testing import ClusterSimulation, eventually
 from tests.election.partitions import KINDS, LeadingWorker, Note, Partition, Witness, child
 from tests.helpers.simulations import in_parts
@@ -246,6 +248,25 @@ def test_a_node_whose_workers_fail_to_start_stops_asking(make_hosts, kind, caplo
     (problem,) = hosts.call("c", lambda: current().node.problems.current())
     assert problem["kind"] == "spread_paused"
     assert "c@sim asks for no more elections for 60 s" in caplog.text
+
+
+def test_a_node_that_cannot_write_its_bids_reports_that(make_hosts, monkeypatch):
+    def refuse(*_):
+        raise StoreError("a policy refuses the row")
+
+    def problems():
+        return hosts.call("b", lambda: current().node.problems.current())
+
+    hosts = make_hosts(4)
+    with monkeypatch.context() as patch:
+        patch.setattr(StandInStore, "write", refuse)
+        hosts.start("b")
+        hosts.sim.let_pass(15)
+        (problem,) = problems()
+    assert problem["kind"] == "spread_paused"
+    assert "a policy refuses the row" in problem["text"]
+    hosts.become_even()
+    assert problems() == []
 
 
 def test_a_node_asks_again_after_a_pause_that_grows(make_hosts, caplog):

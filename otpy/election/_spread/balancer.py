@@ -11,7 +11,7 @@ from otpy import process
 from otpy._runtime._current import current
 from otpy._runtime.problems import Problem, duration_text
 from otpy._runtime.spawning import launch
-from otpy.election._reports import LOG
+from otpy.election._reports import LOG, cause_text
 from otpy.election._rows import Row, RowStore
 from otpy.election._spread.bids import PLANNED, PREFIX, node_of, wanted
 from otpy.election.store import StoreElection
@@ -25,6 +25,7 @@ INTERVAL = 0.5  # seconds between two reads of the table
 INTERVAL_PER_ELECTION = 0.0005  # seconds that each election adds, because it makes a read dearer
 JITTER = 0.2  # the share by which an interval varies, so that two nodes do not keep colliding
 REQUEST_TIMEOUT = 2.0  # seconds
+REPORT_AFTER = 10.0  # seconds of failed writes after which the node reports them
 # Seconds between two leaders that make way. If hundreds did so at once, each election would have no
 # leader until the nodes had dealt with all the others.
 MOVE_PAUSE = 0.005
@@ -277,5 +278,15 @@ class Balancer:
         rows = {PREFIX + name: Row(candidate, PLANNED, 0.0) for name in withdrawn}
         for name, token in tokens.items():
             rows[PREFIX + name] = Row(candidate, token, seconds)
-        if rows:
-            store.write(rows, REQUEST_TIMEOUT)
+        problem = Problem(self.node, LOG, "spread_paused", "bids")
+        try:
+            if rows:
+                store.write(rows, REQUEST_TIMEOUT)
+        except StoreError as error:  # no candidate writes these rows, so none would report it
+            problem.report(
+                f"{self.node.name} cannot ask for its share of the elections, because it cannot "
+                f"write the rows {PREFIX + '...'!r} in otpy_elections: {cause_text(error)}",
+                after=REPORT_AFTER,
+            )
+        else:
+            problem.clear(f"{self.node.name} asks for elections again")
