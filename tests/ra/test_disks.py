@@ -33,7 +33,7 @@ def disks(cluster, tmp_path):  # noqa: F811
 def test_rbet_06_and_rlog_09_on_full_disks_queries_work_and_writing_resumes(disks):
     disks.add(5)
     # The commit index is written later. If that write failed, the leader would refuse the command.
-    eventually(lambda: disks.stores["a"].members["counter"].commit == 2)
+    eventually(lambda: disks.stores["a"].read("counter").stored.commit == 2)
     for store in disks.stores.values():
         store.full = True
     with pytest.raises(ra.MaybeDone):

@@ -113,7 +113,7 @@ def test_a_member_whose_data_cannot_be_set_aside_stops_and_keeps_it(counters):
     start(group, B)
     group.sim.let_pass(15.0)
     assert "stays in the store" in group.problems(B)["raft_member_down"]
-    assert group.stores[B].members["counter"].entries
+    assert group.stores[B].read("counter").stored.entries
 
 
 def test_a_stopped_member_is_set_aside_when_its_node_is_added_and_other_clusters_stay(counters):
