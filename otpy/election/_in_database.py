@@ -201,7 +201,7 @@ class Database(Replaceable, ServerElection):
 
 @dataclass(frozen=True, repr=False)
 class Spread(Replaceable):
-    """An election with ``spread=True``. The others lack that field, as stored values do."""
+    """An election with ``spread=True``. It is a wrapper, because stored values lack the field."""
 
     _otpy_is_spread = True
     election: Replaceable

@@ -12,7 +12,6 @@ function also runs under a lock that lasts as long as a connection. The rules:
 - If the server has no lock to give although the election works, the function runs without one.
 """
 
-import hashlib
 import socket
 import threading
 from abc import ABC, abstractmethod
@@ -26,6 +25,7 @@ from otpy._runtime._ending.term import Term
 from otpy._runtime.logger import logger
 from otpy._system import clocks
 from otpy._system.sockets import set_tcp_option
+from otpy.election._fence.mark import lock_key
 from otpy.election._stand_ins import in_tests
 from otpy.election.store import Now, StoreElection, Watch
 from otpy.terms.errors import ProcessExit, StoreError, StoreRefused
@@ -33,7 +33,7 @@ from otpy.terms.texts import text_of
 
 LOG = logger("otpy.election")
 SILENCE_LIMIT = 60  # seconds after which the server takes the lock from a silent node
-POLL_INTERVAL = 0.25  # seconds between two attempts to take the lock, or two signs of life
+POLL_INTERVAL = 0.25  # seconds between two attempts to take the lock, or two pings
 REQUEST_TIMEOUT = 5.0  # seconds for a request, unless giving it up would lose the lock
 # Seconds of failures after which the function runs without the lock. An outage of the whole store
 # ends a term with the default ttl earlier.
@@ -65,7 +65,7 @@ class LockSession(ABC):
 
     @abstractmethod
     def ping(self, until: float) -> None:
-        """Give a sign of life."""
+        """Keep the server from ending the session as idle."""
 
     @abstractmethod
     def unlock(self, until: float) -> None:
@@ -245,8 +245,7 @@ def has_code(term: Term) -> bool:
 
 def lock_number(namespace: str | None, name: str) -> int:
     """Return the lock for an election in a schema or database. All versions must agree on it."""
-    digest = hashlib.sha256(f"otpy once\0{namespace or ''}\0{name}".encode()).digest()
-    return int.from_bytes(digest[:8]) >> 1
+    return lock_key(f"otpy once\0{namespace or ''}\0{name}")
 
 
 def _outlast_cuts(guard: socket.socket) -> None:

@@ -5,7 +5,7 @@ chosen a session yet. So a session is otpy's own if a statement runs in the one 
 
 Behind a pooler of PostgreSQL, the lock belongs to a transaction, for which the pooler reserves a
 session. That transaction must never have a snapshot while it has the lock, because ``CREATE INDEX
-CONCURRENTLY`` would wait for its end. So it is READ COMMITTED, and its sign of life is a ``SET``.
+CONCURRENTLY`` would wait for its end. So it is READ COMMITTED, and its ping is a ``SET``.
 
 Statements go straight to the connection, because a ``Dialer`` would replace a lost one silently.
 """

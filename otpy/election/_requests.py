@@ -3,7 +3,7 @@
 The *requester* makes the requests of one elector, and the *watcher* waits until the holder may have
 changed. ``ask_once`` runs in a third. The connections of each close when it ends.
 
-Each begins on a thread of its own, because even to make a store may block. But a store or watch on
+Each begins on a thread of its own, because even creating a store may block. But a store or watch on
 shared connections waits only for messages. Its process hands it to the elector, which goes on with
 a process that has no thread.
 

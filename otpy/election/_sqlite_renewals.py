@@ -1,4 +1,4 @@
-"""Tell whether anybody still renews a term in SQLite that ends far in the future.
+"""Detects a term in SQLite that ends far in the future, although no leader renews it.
 
 The end of a term is a time of the host's clock. If the host boots with an earlier time, the term of
 its dead leader therefore lasts until the clock has caught up. But the term of a live leader with a

@@ -29,7 +29,7 @@ from otpy.terms.texts import shown, text_of
 from otpy.terms.values import is_seconds
 
 LOG = logger("otpy.global")
-LAST_WORDS = 1.0  # seconds that a stopping node waits for its granters; one may be frozen
+STOP_TIMEOUT = 1.0  # seconds that a stopping node waits for its granters; one may be frozen
 WHY = {
     "not_holder": "its holder has lost it meanwhile",
     "no_members": "it was given a number of nodes, not their names",
@@ -140,7 +140,7 @@ class Leases:
         if not self.candidacies:
             return
         try:
-            self.ask(self.node.name, ("stop",), min(seconds, LAST_WORDS))
+            self.ask(self.node.name, ("stop",), min(seconds, STOP_TIMEOUT))
         except CallExit as failed:
             LOG.warning("%s: who granted its leases may not know it: %s", self.node.name, failed)
 
@@ -214,13 +214,14 @@ class LeasedNames:
         return found
 
     def send(self, name: Any, message: Any) -> Pid:
-        """Send a message to the holder and return its pid. Raises ``NotRegistered``."""
         found: Pid = self.names.send(name, message)
         return found
 
     def monitor_name(self, name: Any, pid: Pid, ref: Ref) -> None:
-        """Send ``NameFree(ref, name, reason)`` to ``pid`` as soon as the name is free."""
         self.names.monitor_name(name, pid, ref)
+
+    def leased(self, quorum: tuple[str, ...] | int) -> "LeasedNames":
+        return LeasedNames(self.names, self.leases, quorum)
 
 
 def _leases() -> Leases:

@@ -139,7 +139,7 @@ class LeaseStore:
         process or in another, and ``OSError``, also after ``close``.
         """
         self._incarnation += 1
-        with self._at_work():
+        with self._locked():
             if self._closed:
                 raise OSError(f"{self.folder} was given back when {self.node} stopped")
             if not self.folder.take():
@@ -154,15 +154,15 @@ class LeaseStore:
 
     def write(self, incarnation: int, record: Record) -> None:
         """Store a record, and return when it is on the disk. Raises ``OSError``."""
-        with self._at_work():
+        with self._locked():
             self._check(incarnation)
-            self._bring(_file(record.name), record)
+            self._write_file(_file(record.name), record)
 
     def drop(self, incarnation: int, names: Iterable[Any], floor: int) -> None:
         """Store ``floor``, then remove the records of these names. Raises ``OSError``."""
-        with self._at_work():
+        with self._locked():
             self._check(incarnation)
-            self._bring(FLOOR, floor)
+            self._write_file(FLOOR, floor)
             for name in names:
                 self.folder.remove(_file(name))
 
@@ -181,7 +181,7 @@ class LeaseStore:
                 self._busy.release()
 
     @contextmanager
-    def _at_work(self) -> Generator[None]:
+    def _locked(self) -> Generator[None]:
         with self._busy:
             try:
                 yield
@@ -193,7 +193,7 @@ class LeaseStore:
         if incarnation != self._incarnation:
             raise OSError(f"{self.folder} is in the hands of a later lease server")
 
-    def _bring(self, file: str, content: Any) -> None:
+    def _write_file(self, file: str, content: Any) -> None:
         data = encode_released((FORMAT, self.node, content), "record")
         self.folder.put(file, _sealed(data, file == FLOOR))
 

@@ -2,19 +2,17 @@
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
 from otpy.global_._machines.lease import Candidate
 from otpy.global_._machines.lease_messages import CROWDED, MISCONFIGURATIONS, OTHER_LEASE, Refused
 from otpy.terms.plain import name_text
 from otpy.terms.texts import shown
-
-if TYPE_CHECKING:
-    from otpy._runtime.node import Node
 
 LOG = logger("otpy.global")
 TAKEOVER_LEASES = 3  # the longest takeover, in leases; a longer vacancy is a problem
@@ -31,7 +29,7 @@ class _Vacancy(msgspec.Struct):
 class Vacancies:
     """The names of one node whose latest attempts have failed while no holder was known."""
 
-    def __init__(self, node: "Node", lease: float) -> None:
+    def __init__(self, node: Node, lease: float) -> None:
         self._node = node
         self._patience = TAKEOVER_LEASES * lease
         self._open: dict[Any, _Vacancy] = {}

@@ -8,7 +8,7 @@ from otpy.terms.texts import shown
 
 
 class FormerTerm(Term):
-    """What a former leader works for, except in a request, which a follower may serve.
+    """The term of a former leader's code, except while it serves a call or a cast.
 
     It has no members. Linked processes and jobs of executors inherit it as they inherit a term.
     """

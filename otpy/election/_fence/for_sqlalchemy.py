@@ -100,7 +100,7 @@ class DialectFence:
         self, execute: Callable[..., None], cursor: Any, sql: str, *rest: Any, **named: Any
     ) -> None:
         must_check = len(self.checked) < len(PLACES)
-        # Most statements of web requests end here, before the look at their connection.
+        # Most statements of web requests end here, before their connection is looked up.
         if not (must_check or self.watched or origins.with_terms(bool)):
             execute(cursor, sql, *rest, **named)
             return

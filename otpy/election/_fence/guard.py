@@ -33,7 +33,7 @@ IDLE = 0  # libpq's transaction status when no transaction is open
 NOT_WRITABLE = "25006"  # the SQLSTATE of a write in a read-only transaction
 ENDS = re.compile(r"\s*(COMMIT|END|ROLLBACK|ABORT)\b(?P<savepoint>(\s+\w+)?\s+TO\b)?", re.I)
 PREPARES = re.compile(r"\s*PREPARE\s+TRANSACTION\b", re.I)
-FLUSH = "SHOW server_version"  # to fetch its row is to wait for a pipeline; it takes no snapshot
+FLUSH = "SHOW server_version"  # fetching its row waits for a pipeline, and takes no snapshot
 MISSING_RIGHTS = (
     "the role of an engine or alias lacks a right that the fence needs for %s in the database %r. "
     "Without SELECT, each transaction of a leader or job is slower. Without pg_signal_backend, a "
@@ -121,7 +121,7 @@ class Guard(ABC):
         return origins.with_terms(function, *args)
 
     def wanting(self, marks: Marks) -> Self:
-        """Return this guard for code that has these marks. To ask is slow in isolated code."""
+        """Set the calling code's marks, which are slow to look up again in isolated code."""
         self.wanted = [] if self.is_sqlite else marks
         return self
 

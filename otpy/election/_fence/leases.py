@@ -35,13 +35,13 @@ Marks = list[Mark | ReadOnly]
 
 
 class Claim(Term, ABC):
-    """A term that a row entitles to commit, although no election has granted it."""
+    """A term that rests on a row instead of an election, as that of a cron job does."""
 
     __slots__ = ("fence",)
 
     @abstractmethod
     def is_confirmed(self) -> bool:
-        """Ask the database whether the row still entitles it. Raises ``StoreError``."""
+        """Ask the database whether the row still names this claim. Raises ``StoreError``."""
 
     @abstractmethod
     def lost(self, consequence: str) -> LeaseLost:

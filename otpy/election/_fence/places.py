@@ -1,7 +1,7 @@
 """Which database a connection leads to, and whether its role can check a lease there.
 
-Nobody tells otpy which engines share a database with an election, and URLs cannot tell either,
-because a pooler or a second host name may stand between. So each connection is asked once.
+The program does not say which engines share a database with an election. URLs do not show that
+either, because a pooler or a second host name may stand between. So each connection is asked once.
 """
 
 import threading
@@ -27,7 +27,7 @@ MAY_CHANGE: Final = ("replica", "namesake")  # as in a failover
 
 # The start time tells two servers apart even if one was restored from a backup of the other.
 STARTED: Final = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint"
-TIMEOUT = 5.0  # seconds in which otpy's own connection must tell that time
+TIMEOUT = 5.0  # seconds for reading that time on otpy's own connection
 RIGHT_TO_END = "GRANT pg_signal_backend TO {};"
 
 
@@ -79,7 +79,7 @@ def find_place(ask: Ask, url: Any, schema: str, table: str) -> Place:
 def has_started_at(terms: list[Term], place: Place, started: int) -> bool:
     """Return whether the server of a place has this start time. Raises ``StoreError``."""
     if terms and not terms[0].has_node:
-        return True  # nobody can be asked, so a copy of the database counts as the original
+        return True  # otpy cannot connect without a node, so a copy counts as the original
     url, known = _SERVERS[place.server]
 
     def ask() -> int:

@@ -26,7 +26,7 @@ PAUSES = Doubling(0.05, 1.0)  # seconds between two attempts to listen
 LONGEST_WAIT = 60.0  # seconds of one wait for a notice; sockets take no infinite timeout
 POLLER = "listener"  # the candidate in whose name a listener polls
 POLL_INTERVAL = 0.1  # seconds between two polls, where the server sends no notices
-POLL_INTERVAL_PER_NAME = 0.0005  # seconds that each election adds, because it makes a poll dearer
+POLL_INTERVAL_PER_NAME = 0.0005  # seconds that each election adds, because it slows a poll down
 
 
 @dataclass(eq=False, slots=True)

@@ -23,7 +23,7 @@ from otpy.terms.texts import text_of
 
 CONNECTIONS = 3  # of a pool, but never more than it has candidates
 RECONNECT_PAUSE = 0.05  # seconds between two attempts to connect
-GROWTH_PAUSE = 1.0  # the same while another connection works, as when the server is full
+GROWTH_PAUSE = 1.0  # replaces that pause while another connection works, as on a full server
 LEAST_PATIENCE = 1.0  # seconds that a job may take before another request can have it given up
 
 
@@ -231,7 +231,7 @@ class Pool(Service):
     def _distrust_others(self, since: float) -> None:
         """Close the connections that have been silent since a failed job began.
 
-        After a failover they may lead nowhere too, and to find that out would take a deadline each.
+        After a failover they may be dead too, and each would cost a request its deadline.
         """
         self.connect_at = 0.0
         for worker in list(self.workers.values()):

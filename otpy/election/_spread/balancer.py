@@ -22,7 +22,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
 INTERVAL = 0.5  # seconds between two reads of the table
-INTERVAL_PER_ELECTION = 0.0005  # seconds that each election adds, because it makes a read dearer
+INTERVAL_PER_ELECTION = 0.0005  # seconds that each election adds, because it slows a read down
 JITTER = 0.2  # the share by which an interval varies, so that two nodes do not keep colliding
 REQUEST_TIMEOUT = 2.0  # seconds
 REPORT_AFTER = 10.0  # seconds of failed writes after which the node reports them

@@ -6,7 +6,7 @@ from otpy.election._spread.balancer import Balancer
 from otpy.election._spread.bids import PREFIX, node_of
 from otpy.election.store import Acquired, Holder, Lost, Store, Taken, Undecided
 
-CHECKS = 4  # times that a candidate looks whether the other node has taken the key
+CHECKS = 4  # polls in one interval of the balancer, to see if another node has taken the key
 
 
 class SpreadStore(Store[int]):

@@ -8,5 +8,5 @@ the database is down. Only the holder of the name competes for the lease.
 | ``store.py`` | the name's row in ``otpy_elections``, which exists only while somebody holds it |
 | ``elector.py`` | holding the lease, and letting ticks wait for it |
 | ``rights.py`` | the check at a node's start that it may use the table |
-| ``giving_way.py`` | passing the name on if only its holder has lost the database |
+| ``yielding.py`` | passing the name on if only its holder has lost the database |
 """

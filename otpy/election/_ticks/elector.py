@@ -18,8 +18,8 @@ from otpy.election._elector import ElectedTerm, Elections, Elector, Leads, Optio
 from otpy.election._messages import Surrendered, TermRecord, Why
 from otpy.election._reports import LOG
 from otpy.election._shared.pool import Locked
-from otpy.election._ticks.giving_way import give_way
 from otpy.election._ticks.store import election_of
+from otpy.election._ticks.yielding import yield_name
 from otpy.election.store import TTL, Fence
 from otpy.global_._base_lease import Lease
 from otpy.terms.errors import StoreRefused
@@ -81,7 +81,7 @@ class TickElector(Elector):
         self.term: TickTerm | None = None  # the latest one
         self.waiting: dict[Ticker, None] = {}
         self.is_locked = False  # whether the latest failure was due to a lock
-        self.giving_way: Pid | None = None
+        self.yielder: Pid | None = None  # the process that runs ``yield_name``
         subject = redacted(str(name_text(name_term.name)))
         self.problem = Problem(self.node, LOG, "waiting_tick", subject, owner=holder.pid)
 
@@ -151,10 +151,10 @@ class TickElector(Elector):
     def failed(self, error: Exception, is_problem: bool) -> None:
         super().failed(error, is_problem)
         self.is_locked = isinstance(error, Locked)  # another node would meet the same lock
-        may_begin = self.name_term.stands_by and self.giving_way not in self.node.procs
+        may_begin = self.name_term.stands_by and self.yielder not in self.node.procs
         if may_begin and self._is_cut_off():
             args = self.name_term, self._is_cut_off
-            self.giving_way = launch(current(), "kernel", give_way, args)[0].pid
+            self.yielder = launch(current(), "kernel", yield_name, args)[0].pid
 
     def _is_cut_off(self) -> bool:
         return self.silent and not self.is_locked

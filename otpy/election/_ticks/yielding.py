@@ -17,7 +17,7 @@ INTERVAL = 3.0  # seconds between two questions to the other nodes
 CONFIRMATIONS = 3  # answers in a row; the holder has tried to reconnect between the first and last
 
 
-def give_way(term: NameTerm, is_cut_off: Callable[[], bool]) -> None:
+def yield_name(term: NameTerm, is_cut_off: Callable[[], bool]) -> None:
     """Unregister the name once another node could tick. Return if ``is_cut_off()`` turns false."""
     node, confirmations = term.holder.node, 0
     while is_cut_off() and term.is_valid():
