@@ -78,95 +78,44 @@ class Command(
         ]
 
     No shell is involved, so give the program and its arguments as a list. ``env`` adds to the
-    node's environment. The program must stay in the foreground, because whatever it has started is
-    killed when it exits. Import this class by name: ``from otpy import *`` leaves it out, so that
-    it does not hide the ``Command`` of a Django module.
+    node's environment, from which otpy removes the variables that belong to one node, such as
+    ``OTPY_NAME`` and ``OTPY_PORT``. The log shows the arguments, so pass a password in ``env``. The
+    program shares the node's output, and its input is empty. It must stay in the foreground,
+    because whatever it has started is killed when it exits.
 
-    **Restarts.** A command is "permanent", with ``backoff=True``. Exit code 0 counts as a normal
-    end, so a "transient" command is restarted only after a failure. After a failure, the exit
-    reason is a ``Crash`` whose ``type`` is "ExitCode", the name of a signal, or an error such as
-    "FileNotFoundError".
+    Import this class by name, because ``from otpy import *`` leaves it out. The child's id is the
+    command as text, sometimes with a digest, so choose your own id if you need to refer to it.
 
-    **Stopping.** The program gets SIGTERM once, and is killed if it still runs after its
-    ``shutdown`` time, 5 seconds by default. If it leaves other programs behind, as a shell script
-    without ``exec`` does, those get the signal next. A program that has no handler for the signal
-    dies of it at once, even in the middle of a job. A subclass can choose other options::
+    **Restarts.** A command is "permanent", with ``backoff=True``. Exit code 0 is a normal end.
+    After a failure, the exit reason is a ``Crash`` whose ``type`` is "ExitCode", the name of a
+    signal, or an error such as "FileNotFoundError".
+
+    **Stopping.** The program gets SIGTERM, and is killed after its ``shutdown`` time, 5 seconds by
+    default. The programs that it leaves behind get the signal next, so in ``job | logger``, the
+    logger may exit before the job. Under systemd, set ``KillMode=mixed``, or your program gets the
+    signal twice. A subclass can choose other options::
 
         class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30, restart="transient"): ...
 
-    A shell that gets SIGINT or SIGQUIT goes on waiting for its program. So on Linux, otpy sends
-    these signals to a script's foreground job too, as a terminal does. A program that the script
-    has started with ``&`` gets the signal from the script's own ``trap``, or once the script has
-    ended. On macOS, start your program with ``exec``.
-
-    On Linux, otpy also finds the programs that have begun a session of their own, and logs an error
-    with the pid of each that it could not kill. In a stop, such programs get the signal once the
-    main program has exited, and a successor waits for them too. A program that dies of SIGSEGV,
-    SIGBUS, SIGILL, SIGFPE or SIGABRT during its stop gets a warning, and an exit code other than 0
-    a line at INFO.
-
-    On macOS, otpy finds a program's descendants only by their process group. So a helper that
-    leaves the group, as a daemon does, gets no stop signal and is not killed, and the log does not
-    name the processes that survive. If otpy's own helper processes are killed together with the
-    node, your program keeps running.
-
     To compute the command, override the class method ``run``, and pass the list to ``super().run``.
-    That method runs in the node, and not in an OS process of its own.
 
-    **Elections.** With ``supervisor.child_spec((Command, [...]), election=...)`` the program runs
-    on one node at a time, under the rules for an isolated ``Task``. If the election has a fencing
-    token, the program finds it in the variable ``OTPY_TOKEN``.
+    **Elections.** With ``supervisor.child_spec((Command, [...]), election=...)``, the program runs
+    on one node at a time, and finds any fencing token in ``OTPY_TOKEN``. If the node is killed or
+    frozen, the program gets its stop signal, and SIGKILL at most half a second later, before the
+    lease expires. Without a lease, it is killed with its node.
 
-    A statement goes on in the database when its program is killed. So if the election is held in
-    PostgreSQL, otpy puts a name for it at the beginning of ``PGAPPNAME``, and each new leader first
-    ends the transactions that sessions with this name have open in that database. That misses a
-    program which sets its own ``application_name``, or whose driver ignores the variable, as
-    asyncpg and JDBC do. Unlike the fence, it does not refuse a transaction that begins later.
-
-    If the node is killed, a program under a lease gets its stop signal, and SIGKILL after a tenth
-    of the lease or half a second, whichever is less, but never after the lease has expired. If the
-    node is frozen, the signal comes that long before the expiry. Without a lease, as under ``Pg``
-    or a ``Global`` without a quorum, the program is killed with its node, because its successor may
-    begin at once.
+    If the election is held in PostgreSQL, each new leader ends the transactions that the old
+    program has left open. otpy recognizes them by ``PGAPPNAME``, so it misses a program that sets
+    its own ``application_name``, or that uses asyncpg or JDBC.
 
     **What can survive.** In these cases, a program may go on beside its successor:
 
-    - ``sudo`` and ``docker run`` pass SIGTERM on, but not SIGKILL. So run otpy inside them, as in
-      ``sudo -u shop --preserve-env=OTPY_ELECTION otpy lead ...``. The log cannot name a process
-      that a daemon such as Docker or tmux has started on your program's behalf.
-    - If a whole machine or container is paused for longer than the lease, its program wakes up with
-      it, and works until otpy notices; see ``otpy.Lease.valid``. The program also runs on if you
-      freeze all of otpy's OS processes, including the helper that enforces the lease.
-    - If all of otpy's OS processes are killed at once, Linux kills your program too, but the
-      programs that it has started survive. So let a shell script start its program with ``exec``.
-      In a container or a systemd service nothing survives, because the platform ends the rest.
-
-    **What can cut a job short.** All programs of a pipeline get the stop signal together. In
-    ``job | logger``, the logger exits first, and the job dies of SIGPIPE if it prints during its
-    clean-up. Let such a job write to a file instead.
-
-    systemd sends SIGTERM to every process of a service, unless you set ``KillMode=mixed``. Your
-    program then gets the signal twice, and its helpers get it too, so a Celery worker loses the job
-    that it is running.
-
-    **Surroundings.** The program writes to the node's standard output and error, and its input is
-    empty. It inherits no other descriptor, and no blocked or ignored signal. It does not get the
-    variables that belong to one node: ``OTPY_NAME``, ``OTPY_PORT``, ``OTPY_OPS``, ``OTPY_NODES``,
-    ``OTPY_STATE_DIR``, ``OTPY_BEAM``, and those for systemd's sockets and watchdog.
-
-    On Linux, the program gets an ``oom_score_adj`` of at least 500, so that the kernel kills it
-    rather than the node when memory runs out. The program of ``otpy lead`` keeps the score of its
-    service instead.
-
-    **The id** is the command as text, such as ``"sleep 60"``. If the command has an ``env``, a
-    ``cwd`` or a secret, or is very long, a digest follows the text. To refer to such a child, give
-    it an id of your own, as in ``supervisor.child_spec((Command, {...}), id="consumer")``.
-
-    Metrics, probes and the events of supervisors never show the arguments, because anybody may read
-    the probe port. Unless you give the child an id, they name it by its program, such as ``sleep``.
-    Further commands of that program are ``sleep #2`` and so on, in the order in which the node
-    first starts them. The children of a dynamic supervisor get no numbers. The log does show the
-    arguments, as ``ps`` does, so pass a password in ``env``.
+    - It runs behind ``sudo`` or ``docker run``, which do not pass SIGKILL on. Run otpy inside them.
+    - Its whole machine or container was paused for longer than the lease; see ``otpy.Lease.valid``.
+    - All of otpy's OS processes are killed at once. Linux then kills your program, but not its
+      children, so let a shell script use ``exec``. macOS kills neither.
+    - On macOS, it has left its process group, as a daemon does. Shell scripts there also need
+      ``exec`` to receive SIGINT or SIGQUIT.
 
     Raises ``BadChildSpec`` for a wrong command, ``BadArgument`` on Windows, and ``NotSimulated`` in
     a simulation.

@@ -85,15 +85,9 @@ def end_server(reason: Any) -> None:
     """Stop the web server gracefully, with exit code 1.
 
     This is the default ``on_end``, which otpy calls when the supervisor of your children has ended
-    by itself. What happens depends on the web server:
-
-    - uvicorn and ``hypercorn --workers 0`` finish their requests and exit.
-    - With ``uvicorn --workers N`` and gunicorn, the worker finishes its requests and is replaced.
-    - With hypercorn's workers, the worker cancels its requests and is replaced.
-    - With granian, the whole server exits.
-    - With ``uvicorn --reload``, the worker exits, and the next change of a file starts a new one.
-    - Without a web server, or with one on another thread, the program exits. If it handles SIGTERM
-      itself, it gets that signal instead.
+    by itself. With several workers, uvicorn, gunicorn and hypercorn replace the worker, whereas
+    granian exits. Without a web server, the program exits, or gets SIGTERM if it handles that
+    signal.
     """
     cause = _CAUSE.get() or shown_reason(reason)
     LOG.critical("the supervision tree ended: %s; the server stops", cause)
@@ -136,8 +130,7 @@ def running(
     node is also the program's default node, so other tasks and threads find its servers by name.
 
     The block installs no handler for SIGTERM, so that signal ends your program without a graceful
-    stop. If you handle it yourself, your handler is also called when the supervisor gives up, and
-    decides the exit code. For a service, ``otpy.run`` takes care of both.
+    stop. For a service, use ``otpy.run``.
 
     ``node`` says on which node the children run:
 
@@ -148,13 +141,10 @@ def running(
       the children.
     - A ``Node`` of yours, which may be in a cluster, keeps running after the block.
     - None starts a node that belongs to no cluster. But if your asyncio task already is a process,
-      or was started by an async process, the children run on that process's node. For example, a
-      test with the ``node`` fixture uses the fixture's node.
+      or was started by an async process, the children run on that process's node.
 
     ``shutdown`` is the time in seconds for the whole stop, 10 by default. It covers the application
-    that ``Lifespan`` wraps, then the children, and then the node. The children get at least 0.1 s,
-    even if the application has used up the time. otpy kills a child that is late, and logs any code
-    that still runs afterwards.
+    that ``Lifespan`` wraps, then the children, and then the node. otpy kills a child that is late.
 
     ``on_end(reason)`` is called if the supervisor ends by itself, for example because a child keeps
     crashing. The default, ``end_server``, stops the web server with a failure, so that your
@@ -413,23 +403,15 @@ def lifespan(
     stop in reverse order. Your handlers can call the children by name, and find the node itself in
     ``request.state.otpy_node``.
 
-    The options are those of ``running``. You will usually need only two:
-
-    - ``node="web"`` connects the workers into a cluster, in which a child with a ``Global`` name
-      runs only once. The cluster consists of your nodes on this machine, or of all the nodes that
-      share the database in ``OTPY_CLUSTER``. Without ``node``, each worker runs alone, even if that
-      variable is set.
-    - ``shutdown`` is the time in which all children must stop, 10 seconds by default.
+    The options are those of ``running``. With ``node="web"``, the workers form a cluster, in which
+    a child with a ``Global`` name runs only once. Without ``node``, each worker runs alone, even if
+    ``OTPY_CLUSTER`` is set.
 
     The web server must run the lifespan. Daphne and ``uvicorn --lifespan off`` do not, so your
-    children would never start there. This function sees no requests and cannot warn you of that,
-    but ``Lifespan`` does.
+    children would never start there.
 
-    Web servers end the lifespan on SIGTERM and SIGINT. If SIGHUP would kill the web server, otpy
-    turns it into SIGTERM, so that closing the terminal also stops the children gracefully. While
-    the whole web server stops, no worker takes over the jobs of another. When you reload gunicorn
-    with ``kill -HUP`` on Linux, an old worker keeps its jobs until a new worker has imported the
-    application. It waits for at most half of ``shutdown``.
+    When you reload gunicorn with ``kill -HUP`` on Linux, an old worker keeps its jobs until a new
+    worker has imported the application, for at most half of ``shutdown``.
 
     Raises ``BadArgument`` for an unknown or invalid option.
     """
@@ -455,9 +437,7 @@ class Lifespan:
 
     The wrapped application's lifespan starts after the children and stops before them, so it can
     call them. If the children depend on your application's start-up instead, for example on a
-    migration, use ``running`` inside your own lifespan. The application and the children share the
-    ``shutdown`` seconds. If the application takes longer or raises, otpy logs that, stops the
-    children, and then reports the failure to the web server.
+    migration, use ``running`` inside your own lifespan.
 
     You can read, set and delete the application's public attributes through the wrapper. For
     example, ``app.dependency_overrides = {}`` in a test reaches FastAPI. A name that the
@@ -471,8 +451,7 @@ class Lifespan:
     that, each layer must have the next one as its ``app``. Otherwise ``Auth`` replaces the layers
     in between, and otpy logs a warning.
 
-    If the web server runs no lifespan, the children do not start. The wrapper then logs an error at
-    the first request, and repeats it at growing intervals.
+    If the web server runs no lifespan, the children do not start. The wrapper then logs an error.
 
     Raises ``BadArgument``.
     """

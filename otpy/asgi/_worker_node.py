@@ -53,10 +53,9 @@ def worker_node(
     ``worker_node("web@OUTER_ADDRESS", host="0.0.0.0", port=9100)``, and forward that range of ports
     under the same numbers.
 
-    **Without a database.** The workers of one host always find each other. Unless you pass
-    ``directory``, they also find the nodes in ``OTPY_DIRECTORY``. To connect several hosts, put
-    this host's address into the name, as in "web@10.0.0.5", choose a ``port``, and pass a
-    ``discovery`` such as ``[Static(["web@10.0.0.5:9100", "web@10.0.0.6:9100"])]``. If the hosts
+    **Without a database.** The workers of one host always find each other. To connect several
+    hosts, put this host's address into the name, as in "web@10.0.0.5", choose a ``port``, and pass
+    a ``discovery`` such as ``[Static(["web@10.0.0.5:9100", "web@10.0.0.6:9100"])]``. If the hosts
     share a DNS name, use ``[Dns("web.default.svc.cluster.local", 9100)]`` instead.
 
     The first worker of each host then gets the name and the port. The other workers add their
@@ -64,8 +63,7 @@ def worker_node(
     warning, because other hosts may not find these workers.
 
     ``cookie`` has the same default as under ``otpy run``: ``OTPY_COOKIE``, the file
-    ``OTPY_COOKIE_FILE``, or, without a database, ``~/.otpy/cookie``. Give an application its own
-    cookie to keep it apart from your other applications on the same machine.
+    ``OTPY_COOKIE_FILE``, or, without a database, ``~/.otpy/cookie``.
     """
     short, _, host = name.partition("@")
     host = host or "127.0.0.1"

@@ -9,30 +9,19 @@ reached by its pid or by ``At(name, node)``, with the same functions as any othe
 **Values.** A binary always arrives as a ``str``, whatever its bytes, so a type never depends on the
 data. ``:undefined`` is ``Atom("undefined")``, not None. A member of an enum is sent as its value,
 so use ``Atom("red")`` as the value for ``:red``. A map with keys that are equal only in Python,
-such as 1 and 1.0, arrives as a tuple of pairs. Funs, ports and bit strings arrive as opaque objects
-that can be sent back. So do the native records of OTP 29, with ``module``, ``name``, ``fields`` and
-``values``; an older node cannot be sent one.
+such as 1 and 1.0, arrives as a tuple of pairs. Funs, ports, bit strings and the native records of
+OTP 29 arrive as objects that you can send back.
 
 **Exit reasons.** "normal", "shutdown", "kill", "killed", "noproc", "noconnection" and "timeout" are
 atoms on the other side, and any other ``str`` is a binary. A Python exception arrives there as a
 ``RuntimeError`` with Python's frames, and an Elixir exception here as
-``Crash("Elixir.ArgumentError", message)``. A reason that is too large or too deeply nested arrives
-as ``("unreadable", why)``.
+``Crash("Elixir.ArgumentError", message)``.
 
 **Connections.** ``node.list_("hidden")`` lists the BEAM nodes, and
-``node.monitor_nodes(True, node_type="hidden")`` reports when they come and go. otpy looks for a
-node's name first in its own cluster, and then in EPMD, Erlang's directory of nodes. ``start_node``
-raises ``NodeError`` if no EPMD is running. If EPMD restarts, the node registers again within a
-second or two. A BEAM node connects to the Python node only when there is something to send.
-
-The Python node can belong to an otpy cluster at the same time. However, another node of that
-cluster can reach BEAM processes only if you start that node with ``beam=`` too.
-
-Long messages travel in fragments with short ones between them, so a call waits behind another
-process's long message only while Python decodes the long message. A message that cannot be read is
-dropped and logged. The connection ends only if the part of a frame that says where it goes is
-damaged. Busy Python code never blocks a BEAM node, because the node's I/O thread reads the
-connections.
+``node.monitor_nodes(True, node_type="hidden")`` reports when they come and go. ``start_node``
+raises ``NodeError`` if EPMD, Erlang's directory of nodes, is not running. A message that cannot be
+read is dropped and logged. The Python node can also belong to an otpy cluster, whose other nodes
+need their own ``beam=`` to reach BEAM processes.
 
 ## Children on the other side
 
@@ -87,13 +76,11 @@ def elixir_worker():
 supervisor.start_link([ChildSpec("worker", (elixir_worker, ()))])
 ```
 
-When the connection breaks, the supervisor considers the child dead and starts a new child. The
-broken link also ends the old child, unless the old child traps exits. In that case the old child
-gets an ``Exit`` message and must stop itself, or you will have two children.
+When the connection breaks, the supervisor starts a new child. If the old child traps exits, it must
+stop itself on its ``Exit`` message, or you will have two children.
 
 Do not call ``Supervisor.count_children/1`` on an Elixir supervisor that has a child on another
-node. The supervisor crashes, whichever language the other node runs.
-``Supervisor.which_children/1`` is safe, and so is a ``DynamicSupervisor``.
+node, because the supervisor crashes.
 
 ## Names and groups
 
@@ -120,10 +107,8 @@ pg.join(Atom("carts"), cart)
 :sys.get_state({:global, :cart})  # => %{"apples" => 2}
 ```
 
-**otpy does not repeat a ``node.connect`` that has failed.** For example, if your Python program
-starts before the Elixir node is up, ``node.connect`` returns ``False``, and the two nodes do not
-connect by themselves later. Check the result, and call ``node.connect`` again after a pause until
-it returns ``True``.
+**otpy does not repeat a ``node.connect`` that has failed.** If the Elixir node may start later,
+call it again until it returns ``True``.
 
 ## A send timeout
 

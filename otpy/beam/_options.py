@@ -49,9 +49,7 @@ class Beam(OtherNodes):
     - ``net_ticktime``: the seconds after which a silent BEAM node counts as down. Use the same
       value on all nodes.
     - ``max_message``: the size in bytes above which a message is dropped and logged. The limit must
-      be at least 128 KiB. The partly received messages of one node may together take four times as
-      much, or 16 MiB if that is more. Beyond that, the messages that have stalled longest are
-      dropped and logged.
+      be at least 128 KiB.
     - ``hidden``: always True. A visible node could stall or split a healthy cluster, because
       Erlang's ``global`` waits for the answers of every visible node.
 

@@ -53,12 +53,10 @@ class Tls:
     iex --name ex@db.example.com --cookie secret --erl "$flags"
     ```
 
-    A BEAM node checks its peers only if you set ``verify_peer`` for both its client and its server,
-    and also ``fail_if_no_peer_cert``. To fix the BEAM node's ports for a firewall, start it with
+    To fix the BEAM node's ports for a firewall, start it with
     ``-kernel inet_dist_listen_min 9100 inet_dist_listen_max 9105``.
 
-    TLS 1.2 and 1.3 work. If you replace the files, new connections use them within a minute. If
-    otpy cannot read the new files, it keeps using the old certificates.
+    TLS 1.2 and 1.3 work. If you replace the files, new connections use them within a minute.
     """
 
     ca: str

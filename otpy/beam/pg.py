@@ -13,9 +13,7 @@ node, so otpy does not let you send messages to the scope's name there. Do not s
 scope's pid either.
 
 **Do not let the smallest pid of a process group lead if the group has members in both languages.**
-Python and Elixir sort pids differently: in Python, the pids of BEAM nodes always come first. So
-``min(members)`` in Python chooses an Elixir member, while ``Enum.min(members)`` in Elixir can
-choose a Python member. Then nobody does the work, and nothing reports an error. Use
+Python and Elixir sort pids differently, so each side may choose a member of the other. Use
 ``election.BeamGlobal`` instead.
 
 ``Phoenix.PubSub`` sends its broadcasts through a group, whose members get ``("forward_to_local",

@@ -2,7 +2,6 @@
 
 ``Cron`` is the process that runs the jobs, and an ``Entry`` has the schedule and options of one
 job. Each planned run is a *slot*. The nodes claim slots in a shared database, the *ledger*.
-``Cron`` describes the kinds of ledger, and what happens in outages and deploys.
 
 The functions of this module normally ask the ``Cron`` of the caller's node. If you have given that
 ``Cron`` another name, pass the name as ``cron=``. A program that runs no ``Cron``, such as a web
@@ -84,8 +83,8 @@ def add(
 
     - ``name`` identifies the entry. It must not contain "@" or "!", so build it from an id rather
       than an email address.
-    - ``job`` is a function from the option "jobs" of ``Cron``, or that function's name,
-      "module:function".
+    - ``job`` is a function from the option "jobs" of ``Cron``, or its name there, which is
+      "module:function" by default.
     - ``expression`` is a cron expression. In its place, you can give ``at`` for a single run, or
       ``every`` for an interval in whole seconds, which counts from now. With both ``at`` and
       ``every``, the interval begins at that time.
@@ -99,22 +98,12 @@ def add(
     Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
 
     The nodes notice the entry within ``poll`` seconds. A single run whose time has already passed
-    is caught up. The first run of an interval is caught up if it is less than ``grace`` seconds
-    late. A single run waits for an earlier run of the same name, unless you pass ``overlap="skip"``
-    here. An entry that was removed, or has had its only run, is deleted after ``keep`` seconds.
+    is caught up, and waits for an earlier run of the same name unless you pass ``overlap="skip"``.
 
-    **Task queues.** A stored entry can also enqueue a Celery task. Declare the task's ``delay``
-    method as a job in the options of ``Cron``, with ``"jobs": {"export": export.delay}``. Then pass
-    the name ``"export"`` to ``cron.add`` as the job.
-
-    **Replacing an entry.** If the name exists already, the new entry replaces the old. A paused
-    entry stays paused. If the schedule is the same, the next run does not move, so you can safely
-    repeat a call, for example after a ``StoreError``. A job can call ``cron.add`` too.
-
-    A slot that has begun keeps its old job, arguments and options, even for its retries. So does a
-    slot from ``run_now``. Other slots that are waiting are skipped if you change the schedule. If
-    you keep the schedule, they get the new definition, with two exceptions: slots from
-    ``backfill``, and the slots of a recurring entry whose job you have changed.
+    If the name exists already, the new entry replaces the old, but stays paused if that was. With
+    the same schedule, the next run does not move, so you can safely repeat a call after a
+    ``StoreError``. With another schedule, waiting slots are skipped. A slot that has begun keeps
+    its old job, arguments and options, even for its retries.
     """
     check_may_wait("cron.add")
     given = all_in_seconds(options)

@@ -90,8 +90,8 @@ class EntryOptions(RunOptions, total=False):
 class Entry:
     """A line of a crontab: a schedule, a job and their options.
 
-    Each planned run of an entry is a *slot*. In a crontab, you can also write an entry as a tuple,
-    such as ``("0 3 * * *", report, {"max_attempts": 5})``.
+    Each planned run of an entry is a *slot*. In a crontab, you can also write it as a tuple, such
+    as ``("0 3 * * *", report, {"max_attempts": 5})``.
 
     - ``expression``: a cron expression, a ``timedelta`` for an interval, or a ``datetime`` for one
       run. You can write ``every=timedelta(...)`` in its place.
@@ -108,7 +108,8 @@ class Entry:
     - ``catch_up``: which missed slots run after an outage: "skip" for none, "once" for the latest,
       or "all" for the latest ``max_runs``, one after the other. With "once", no missed slot runs if
       a newer slot is still within its ``grace``.
-    - ``max_lateness``: a slot that is late by this many seconds never runs.
+    - ``max_lateness``: a slot that is late by this many seconds never runs, unless it is a retry or
+      a backfill.
     - ``overlap``: what happens to a slot while an earlier run is still going, on any node: "skip"
       leaves the slot out, "queue" lets it wait, "allow" runs both, and "replace" ends the earlier
       run. Except with "allow", at most one further slot is queued while a job runs or catches up.
@@ -118,50 +119,34 @@ class Entry:
     - ``backoff``: the seconds between two attempts, or a function that computes them from the
       attempt's number.
     - ``timeout``: the seconds after which the job is killed, and the attempt has failed.
-    - ``queue``: jobs of the same queue share a limit on how many run at once on a node. You set the
-      limit in the option ``queues`` of ``Cron``. Without one, a function runs at most ten times at
-      once.
+    - ``queue``: jobs of the same queue share a limit on how many run at once on a node. See the
+      option ``queues`` of ``Cron``.
     - ``isolated``: runs the job in an OS process of its own, so that ``timeout`` can stop even
-      blocking code. The time for that process's imports does not count towards ``timeout``. An
-      isolated job cannot use ``slot.transaction()``.
+      blocking code. The time for that process's imports does not count towards ``timeout``. Such a
+      job cannot use ``slot.transaction()``.
     - ``max_memory``: the bytes of resident memory that an isolated job may use.
 
     **Jobs.** A job is a function, a coroutine function, a ``cron.Call``, or a class with
     ``start_link``, which is called with the slot; the slot then ends with that process. A job
     succeeds if it returns or calls ``sys.exit(0)``, and an awaitable or future that it returns is
     awaited first. It fails if it raises, exits with another code, returns a generator or is killed.
-    ``Cron`` refuses to start with a job that could never work, such as a string.
 
     **Expressions** have five fields (minute, hour, day of month, month, day of week), or six that
     begin with seconds.
 
     - Days may be ``L`` (the last of the month), ``LW`` (the last weekday), ``5L`` (the last
-      Friday), ``MON#2`` (the second Monday), or ``?`` for any. Names are case-insensitive, 0 and 7
-      are Sunday, and a range may end on Sunday, as in ``SAT-SUN``. If both day fields are
-      restricted, either one is enough, as in crontab(5).
+      Friday), ``MON#2`` (the second Monday), or ``?`` for any. Both 0 and 7 are Sunday. If both day
+      fields are restricted, either one is enough, as in crontab(5).
     - ``@daily`` and similar names work. ``@every 90m`` is an interval, which runs at each multiple
       of its length since 1970 and ignores daylight saving time.
     - A zone may follow, as in ``0 9 * * * Europe/Berlin``, or precede as ``CRON_TZ=`` or ``TZ=``.
     - A time of day that daylight saving time skips runs at the end of the gap. An expression whose
       minute or hour begins with ``*`` follows elapsed time.
-    - ``Cron`` warns of likely mistakes. ``*/90 * * * *`` runs hourly, because a step restarts each
-      hour. Seconds come first, unlike in croniter, and day 2 is Tuesday, unlike in Quartz. The zone
-      ``Etc/GMT+2`` is two hours behind UTC, and ``EST`` has no daylight saving time.
 
     **Skipped slots** are recorded in the ledger with the reason, and emit the event
-    ``cron_skipped``. After a long outage, only the latest 100 are recorded. ``max_lateness`` also
-    applies while a slot waits in a queue, but not to retries or backfills. It is never less than
-    one second plus ``jitter``.
-
-    After a short outage, several slots may be within their ``grace``, and run one after the other.
-    With ``overlap="skip"``, these late slots must not crowd out new slots. So they are skipped if a
-    run from before the outage is still going, if their ``grace`` runs out while they wait, or if
-    two new slots have come. This does not apply to backfills or with ``catch_up="all"``.
-
-    **A slot counts as running** while it waits for its next attempt. So with ``overlap="skip"``,
-    the slots that come during a long ``backoff`` are skipped. A killed job counts as running until
-    its code has ended, including its tasks and thread calls but not its subprocesses. If the killed
-    job's node loses the ledger or stops ``Cron``, the other nodes wait only for ``claim_time``.
+    ``cron_skipped``. After a long outage, only the latest 100 are recorded. A slot counts as
+    running while it waits for its next attempt, and while the code of its killed job still runs. So
+    with ``overlap="skip"``, the slots that come during a long ``backoff`` are skipped.
     """
 
     expression: Any = None

@@ -96,8 +96,8 @@ class Cron(GenServer["Scheduler"]):
       their names yourself.
     - ``schema``: the schema of the tables in PostgreSQL. By default the role's search path decides.
     - ``queues``: how many jobs of each queue may run at once on this node, such as
-      ``{"reports": 2}``. A queue that you do not list runs up to 100 jobs, but only ten of the
-      same function.
+      ``{"reports": 2}``. A queue that you do not list runs up to 100 jobs, but only ten of the same
+      function, across all ``Cron`` processes of the node.
     - ``around``: a function that returns a context manager, inside which each attempt of each job
       runs. If the function has a parameter, it gets the slot.
     - ``name``: the local name of the process, "otpy_cron" by default.
@@ -112,115 +112,37 @@ class Cron(GenServer["Scheduler"]):
     - ``wait_for_killed``: whether a killed job counts as running until its thread has ended; True
       by default. With False, the job's next attempt and later slots may run beside that thread.
 
-    **Code around each job.** Use ``around`` if all your jobs need the same setup or cleanup, such
-    as returning a database connection to its pool. In a Django project, otpy already takes care of
-    Django's connections.
+    **Code around each job.** The context manager from ``around`` runs on the job's thread, or on
+    the event loop if it is async. It sees the job's exception, but cannot suppress it. If the
+    manager itself raises, the attempt fails.
 
-    The context manager from ``around`` runs on the job's thread. For a coroutine function, that is
-    the event loop's thread. An async context manager works for both kinds of job, and runs on the
-    event loop. If a manager supports both protocols, plain jobs use ``with``, and coroutines use
-    ``async with``. The manager sees the job's exception, but cannot suppress it. If the manager
-    itself raises, the attempt fails.
+    **Ledgers.** You can write the URL as for SQLAlchemy, or pass a function that returns the URL
+    for each connection. Several applications can share a ledger if their entries have different
+    names. The ledger's clock decides when a slot is due. If your database role may not create
+    tables, ``otpy cron sql MODULE:NAME`` prints the statements for an administrator.
 
-    **Ledgers.** You can write the URL as for SQLAlchemy, such as ``postgresql+psycopg://...``, and
-    otpy ignores whitespace and quotes around it. You can also pass SQLAlchemy's URL object, or a
-    function that returns the URL for each connection. Several applications can share a ledger if
-    their entries have different names.
+    - In PostgreSQL, a cluster with ``OTPY_CLUSTER_NAME=shop`` has its ledger in the schema
+      ``otpy_cluster_shop``. A MySQL database holds only one ledger, so a second cluster there needs
+      ``ledger``.
+    - The default file is in ``~/.otpy/cron/``, and the log names it at the start. To reach it, run
+      ``otpy cron`` on your service's host and as its user. Once you set ``OTPY_CLUSTER``, its rows
+      move into that database as soon as no running node needs the file.
+    - In Redis, a finished run takes 0.7 kB, or 1.5 kB with a stored entry. Every program also keeps
+      all unfinished entries in its own memory. A full Redis refuses new entries and slots; to free
+      memory, restart ``Cron`` with a lower ``keep``.
 
-    ``Cron`` creates its tables at the first start. If your program's database role may not create
-    tables, ``otpy cron sql MODULE:NAME`` prints the statements for an administrator to run.
+    **Outages.** If only one node loses the ledger for longer than ``claim_time``, the others start
+    its "at_least_once" jobs again, so one slot can run on two nodes. When the node comes back, it
+    kills the jobs whose slots it has lost. A slot can also run again if a failover of the database
+    loses the latest commits, as even a planned ``SENTINEL FAILOVER`` can. If the ledger is emptied
+    or restored from a backup, running nodes write their crontabs, pauses and running jobs again,
+    but not the stored entries, the history or the waiting slots.
 
-    The ledger's clock decides when a slot is due. That is the clock of the database server, of the
-    host for SQLite, or of the leader for Raft.
-
-    - *The cluster's database.* In PostgreSQL, a cluster with ``OTPY_CLUSTER_NAME=shop`` has its
-      ledger in the schema ``otpy_cluster_shop``. A MySQL database holds only one ledger, so a
-      second cluster there needs ``ledger``. Give commands and scripts the same variables as your
-      nodes.
-    - *The default file* is ``~/.otpy/cron/FOLDER-NUMBER.db``, which the log names at the start. A
-      user's programs share the file if they import their jobs from the same folder. To reach it,
-      run ``otpy cron`` on your service's host and as its user. ``Cron`` refuses this file with
-      ``OTPY_CLUSTER=none``, and outside tests also with ``jobs``.
-    - *From the file to the database.* A node keeps using its host's file while any node needs it.
-      Then the rows move, and the file is refused from then on. If several hosts have an entry of
-      the same name, a pause on any of them holds, and of two stored entries the later one does. A
-      file with tables of your own does not move, and ``Cron`` does not start.
-    - *SQLite.* A ``Path`` also names an SQLite file. otpy leaves the file's header and journal mode
-      alone. Rows have no checksums, so otpy refuses only some damaged files.
-    - *PostgreSQL.* libpq's form ``host=db dbname=shop`` works too. If the URL names several hosts,
-      ``Cron`` uses a host that accepts writes. The URL may lead to PgBouncer in transaction mode.
-      Give all nodes the same ``schema`` to share a ledger, or different schemas to keep
-      applications apart. A missing schema is created. otpy creates a second ledger in one database
-      only if you pass ``schema`` or choose a ``search_path``.
-    - *Redis.* A finished run takes 0.7 kB, or 1.5 kB with a stored entry. Every program also keeps
-      a copy of all unfinished entries in its own memory, so use an SQL database if you have very
-      many. A full Redis refuses new entries and slots; to free memory, restart ``Cron`` with a
-      lower ``keep``. Even a planned ``SENTINEL FAILOVER`` can lose the latest changes.
-    - *Raft.* See ``cron.RaftLedger``.
-
-    **Many nodes or many jobs.** An idle ``Cron`` makes about one query a second, and locks the
-    ledger only for a heartbeat every five seconds. When a slot is due, four idle nodes compete for
-    it, and the others check half a second later. Each start of a ``Cron`` locks the ledger briefly,
-    so a hundred web workers that start together can delay ``cron.add`` for seconds.
-
-    Stored entries cost the nodes nothing until they are due. A transaction handles at most about
-    900 entries or slots, so other jobs continue even while thousands are due at once.
-
-    **Ten runs of a function.** Unless ``queues`` lists its queue, a function runs at most ten times
-    at once on a node, in all queues and ``Cron`` processes together. Further slots wait in the
-    ledger, where any node can take them, and only ``max_lateness`` or ``overlap`` can skip them.
-
-    These jobs count as one function: its partials, the lambdas or closures that one definition
-    makes, the same method of all objects of a class, and each ``cron.Call`` of the same request,
-    whatever its server and its arguments. Functions that only share a decorator count separately.
-
-    **Outages.** While a node cannot reach the ledger, it starts no job, reports a lasting problem,
-    and retries every second.
-
-    - If the ledger is unreachable for all nodes, no job is killed. Afterwards each node has
-      ``claim_time``, and at least 8 seconds, to renew its claims. A node that has just started
-      waits up to 8 seconds before it treats another node as dead.
-    - If only one node loses the ledger for longer than ``claim_time``, the others treat it as dead.
-      They start its "at_least_once" jobs again, so one slot can then be running on two nodes.
-      With a ledger in PostgreSQL, the earlier run gets ``LeaseLost`` when it uses that
-      database through SQLAlchemy or Django.
-    - A node that was treated as dead may come back. It then kills the jobs whose slots it has lost.
-      If a job has ended meanwhile and its slot is marked "interrupted", the node records the real
-      outcome. A node that is stopping kills only the jobs that another node has started again.
-    - If a node freezes while it has locked the ledger, a database server ends the transaction after
-      a few seconds. PostgreSQL takes 3 seconds, and Raft and Redis free the lock after 5.
-    - SQLite cannot end another program's transaction. If a debugger or ``docker pause`` stops a
-      program inside a transaction, no job starts until that program continues or is killed. On
-      Linux, the problem that the other nodes report names the frozen program's process id.
-    - If the answer to a commit is lost, the node looks up the outcome, so a claimed slot runs once.
-    - If a failover of the database loses the latest commits, a slot can run again.
-    - If the ledger is dropped, emptied or restored from a backup, running nodes log a warning, and
-      write their crontabs, pauses and running jobs again. Stored entries, the history and waiting
-      slots are lost. If no node is running, a deleted ledger looks like a first start.
-
-    **Deploys.** A stopping node starts no more jobs. When its time is up, it kills the jobs that
-    still run, and each entry's ``promise`` decides whether the slot is repeated. A killed job whose
-    thread is blocked lives on until the program exits, so it may overlap the entry's next slot.
-
-    - The log names each job that had to be killed.
-    - If you change an entry's schedule, the newest crontab applies on all nodes, even if an old
-      node restarts. After a rollback, the old schedule applies again once the last new node has
-      stopped. Slots of the old schedule that passed before the rollback are skipped with a warning.
-    - A slot that falls into the gap between two releases runs if both schedules have it. If only
-      the old schedule has the slot, it is skipped with a warning.
-    - If a release removes an entry, and the entry comes back more than an hour later, the slots
-      that it has missed are skipped.
-    - Crontabs that have an entry in common count as one application. ``@reboot`` runs when the
-      first node of that application starts.
-    - If no node lists a stored entry's function in ``jobs``, the entry waits, and the nodes report
-      a problem.
-    - A function with ``@formerly("shop.jobs:remind")`` keeps its oldest name in the ledger, whether
-      you use it in a crontab or in ``cron.add``. Nodes of both releases can then run its entries,
-      even after a rollback.
-    - Without that, an entry that is named after its function is refused if it looks like a renamed
-      one that still runs or is paused. Give it the old name, or a ``name`` of its own.
-    - If your nodes use different ledgers, each slot runs once for each ledger. The nodes can notice
-      and report this only if they are connected to each other.
+    **Deploys.** If you change an entry's schedule, the newest crontab applies on all nodes. After a
+    rollback, the old schedule applies again once the last new node has stopped. A slot that falls
+    into the gap between two releases runs only if both schedules have it, and is otherwise skipped
+    with a warning. An entry that returns more than an hour after its removal skips the slots that
+    it has missed. A stored entry waits while no node lists its function in ``jobs``.
     """
 
     _otpy_takes_name = False  # its name is in its argument

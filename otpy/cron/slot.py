@@ -57,28 +57,18 @@ class Slot:
         only logged, and a second block raises ``SlotLost``.
 
         If the connection is lost, let the driver's error end the job. An "at_least_once" slot then
-        runs again unless its commit went through, up to 20 times beyond ``max_attempts``.
+        runs again unless its commit went through.
 
-        A job may stay inside the block for as long as it needs. If the job is killed, its
-        transaction is rolled back. On Django's connection to a database server, that happens only
-        when the job's thread leaves the block.
-
-        If the ledger is unreachable, the block waits for ``claim_time``, and at least 6 seconds. If
-        the whole program is frozen or cut off for that long inside the block, a database server
-        rolls the transaction back.
-
-        **PostgreSQL** does not notice a program that freezes within psycopg's ``stream``, ``copy``,
-        ``executemany`` or ``pipeline``.
+        A job may stay inside the block for as long as it needs. The transaction is rolled back if
+        the job is killed, or if its program is frozen or cut off from the database server for
+        ``claim_time``.
 
         **MySQL** gives you a PyMySQL connection. Keep statements such as ``CREATE TABLE`` out of
-        the block, because they commit by themselves. Read all results promptly, including those of
-        an ``SSCursor`` or a procedure: if a job leaves results unread for the time above, MySQL
+        the block, because they commit by themselves. Read all results promptly, or the server
         treats the job as frozen.
 
         **SQLite** locks the whole ledger during the block, so no job starts on any node until the
-        block ends. The node reports a problem after five seconds. If your job may hang, give its
-        entry a ``timeout``, which frees the lock. A block that finds the file locked waits five
-        minutes longer than for an unreachable ledger, and then its slot counts as interrupted.
+        block ends. If your job may hang, give its entry a ``timeout``, which frees the lock.
         """
         return self._transaction()
 

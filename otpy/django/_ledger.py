@@ -46,9 +46,8 @@ class DatabaseLedger(Database):
     ``{"ledger": DatabaseLedger("jobs")}``.
 
     With this ledger, ``slot.transaction()`` opens a ``transaction.atomic()`` block in the same
-    database, so the transaction covers your changes to models. The ledger can also be a URL, but
-    ``slot.transaction()`` then does not cover your models. A write to them inside the block
-    raises ``BadArgument``.
+    database, so the transaction covers your changes to models. With a URL as the ledger, a write to
+    your models inside that block raises ``BadArgument``.
     """
 
     has_snapshots = True

@@ -4,8 +4,7 @@
 
     app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [Cache, Mailer])
 
-If the tree cannot start, or ends, the worker keeps serving your views. It reports the failure as
-``worker_tree``, and starts the tree again after a pause. Commands and tests start no tree.
+Commands and tests start no tree.
 """
 
 import sys
@@ -41,40 +40,31 @@ class Lifespan:
     database work on a local node, but ``Global`` names, hordes, process groups and Raft do not.
 
     **Starting.** Under gunicorn, waitress, uvicorn, hypercorn, granian, Daphne, ``flask run`` and
-    ``runserver``, the tree starts with the worker. otpy recognises these web servers from the call
-    stack. Under any other, such as uWSGI, the tree starts with the first request. To start it
-    explicitly under gunicorn, import ``post_worker_init`` from this module in ``gunicorn.conf.py``.
+    ``runserver``, the tree starts with the worker. Under any other web server, such as uWSGI, it
+    starts with the first request.
 
     A new worker begins to serve after ``start_wait`` seconds, 3 by default, even if its tree is
     still starting. A view that uses otpy's processes then waits up to 15 s for the tree, and an
-    async view holds up its event loop meanwhile. otpy does not interrupt a child whose ``init``
-    hangs, so give the connections that you open there a timeout.
+    async view holds up its event loop meanwhile.
 
     **Failures.** If the tree fails, the worker keeps serving, and tries again after pauses of up to
-    10 s. Each attempt starts all children, including an ``election.once``. Use ``tree_runs`` in
-    your readiness check to notice this. Meanwhile, calls to the worker's own servers raise
-    ``CallExit``, and the worker reports ``worker_tree``.
+    10 s. Use ``tree_runs`` in your readiness check to notice this. The worker also reports the
+    problem ``worker_tree``.
 
-    A worker that cannot join its cluster reports ``worker_node``. If it cannot use its cookie, its
-    address or one of its folders, the tree runs on a local node, and restarts once the worker can
-    join the cluster. For example, that happens if the web server's account has no home directory
-    for the cookie, or if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a
-    node cannot listen. The tree does not start while the cluster has a node that is too old. With a
-    database, nor does it start if the worker's cookie is too short or differs from another node's.
+    A worker that cannot join its cluster reports ``worker_node``. If the cause is on its own host,
+    such as a missing home directory, the tree runs on a local node until the worker can join. If
+    the cluster's database is unavailable or its nodes are incompatible, the tree does not start.
 
     **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. Keep that below
     gunicorn's graceful timeout, or gunicorn kills the worker before your children have finished.
-    The worker serves no requests during the stop, which matters if gunicorn recycles it because of
-    ``--max-requests``. After ``kill -HUP``, an old worker waits up to half of ``shutdown`` for a
-    new worker to take over the servers in its hordes.
+    The worker serves no requests during the stop.
 
     **gevent and eventlet.** otpy's processes cannot start in these workers, so run your children
-    with ``otpy run``. Your views can still use the functions of ``cron``, such as ``cron.add``,
-    though each call opens a connection. Outside Django, pass these functions ``ledger=``.
+    with ``otpy run``. Your views can still use the functions of ``cron``, such as ``cron.add``.
+    Outside Django, pass these functions ``ledger=``.
 
-    Raises ``BadArgument`` for an invalid option. An empty or malformed ``OTPY_CLUSTER`` also fails
-    here, while the web server loads your application, because no retry could repair it. So does a
-    database in that variable without a cookie, with ``WeakCookie``.
+    Raises ``BadArgument`` for an invalid option or ``OTPY_CLUSTER``, and ``WeakCookie`` if that
+    variable names a database but there is no cookie.
     """
 
     def __init__(
