@@ -57,7 +57,7 @@ from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
 from otpy.aio import _run, receive, supervisor
-from otpy.asgi._layers import InnerLayer, is_inner_layer, is_layer, is_same_layer
+from otpy.asgi._layers import is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
 from otpy.terms.errors import (
@@ -446,10 +446,7 @@ class Lifespan:
 
     ``app.app = Auth(app.app)`` adds a middleware behind the outermost one. But a value that is an
     inner layer already, as in ``app.app = api``, stays on the wrapper, because requests would
-    otherwise skip the layers in between. So does the value of a read-only attribute. If you then
-    write ``app.app = Auth(app.app)``, the new middleware goes directly in front of ``api``. For
-    that, each layer must have the next one as its ``app``. Otherwise ``Auth`` replaces the layers
-    in between, and otpy logs a warning.
+    otherwise skip the layers in between.
 
     If the web server runs no lifespan, the children do not start. The wrapper then logs an error.
 
@@ -461,8 +458,8 @@ class Lifespan:
     _was_of_app: Mapping[str, bool] = {}
     # The layers that assignments have replaced. A test may put one back, to remove its own layer.
     _replaced: tuple[object, ...] = ()
-    # The inner layers that assignments have left on the wrapper, by name.
-    _kept_layers: Mapping[str, InnerLayer] = {}
+    # The names under which assignments have left an inner layer on the wrapper.
+    _kept_layers: frozenset[str] = frozenset()
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -483,8 +480,7 @@ class Lifespan:
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name in self._kept_layers:
-            self._replace_inner_layer(name, value)
-            return
+            self._release_inner_layer(name, value)
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
         if not (is_of_app and self._set_on_app(name, value)):
             super().__setattr__(name, value)
@@ -497,7 +493,7 @@ class Lifespan:
                 return False
             is_undo = any(is_same_layer(value, one) for one in self._replaced)
             if not is_undo and is_inner_layer(value, old):
-                self._kept_layers = {**self._kept_layers, name: InnerLayer(self._app, name, value)}
+                self._kept_layers |= {name}
                 return False
             self._replaced = (*self._replaced, old)
         try:
@@ -506,24 +502,16 @@ class Lifespan:
             return False
         return True
 
-    def _replace_inner_layer(self, name: str, value: Any) -> None:
-        """Put a value in place of the inner layer that the wrapper has kept under this name."""
-        kept = self._kept_layers[name]
-        if kept.replace(value):
-            super().__setattr__(name, value)
-            return
-        old = getattr(self._app, name, None)
-        delattr(self, name)
-        setattr(self, name, value)
-        is_replaced = getattr(self._app, name, None) is not old
-        if is_replaced and not is_inner_layer(old, value):
-            LOG.warning(
-                "After the assignment to Lifespan.%s, requests skip the layers between %s and %s. "
-                "Add your middleware before you assign the inner layer",
-                name,
-                shown(self._app),
-                shown(kept.layer),
+    def _release_inner_layer(self, name: str, value: Any) -> None:
+        """Let a name lead to the application again, unless ``value`` would then replace layers."""
+        outer = getattr(self._app, name, None)
+        is_safe = is_inner_layer(outer, value) or is_inner_layer(value, outer)
+        if not (is_safe or is_same_layer(value, outer)):
+            raise BadArgument(
+                f"Lifespan.{name} was set to an inner layer, so after this assignment requests "
+                f"would skip {shown(outer)}. Add your middleware before you assign the inner layer"
             )
+        delattr(self, name)
 
     def __delattr__(self, name: str) -> None:
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
@@ -531,11 +519,8 @@ class Lifespan:
             delattr(self._app, name)
         else:
             super().__delattr__(name)
-        others = dict(self._kept_layers)
-        if (kept := others.pop(name, None)) is not None:
-            kept.replace(kept.layer)  # a patch that ends must leave no layer behind
-            self._kept_layers = others
-        self._was_of_app = {**self._was_of_app, name: is_of_app or kept is not None}
+        self._was_of_app = {**self._was_of_app, name: is_of_app or name in self._kept_layers}
+        self._kept_layers -= {name}
 
     def _is_of_app(self, name: str) -> bool:
         """Return whether a name is a public attribute of the application and not the wrapper's."""
