@@ -1,7 +1,11 @@
 """The options of ``Cron``, and their checks."""
 
+import re
+from collections import Counter
+from collections.abc import Collection
 from datetime import UTC
 from difflib import get_close_matches
+from itertools import product
 from typing import Any, NamedTuple, TypedDict
 
 from otpy._stores.address import plain_url
@@ -57,7 +61,35 @@ def read_entries(options: CronOptions) -> Entries:
     entries = [*(one.entry for one in planned.values()), *jobs.values()]
     if options.get("around") is not None and any(entry.isolated for entry in entries):
         check_sendable("beside an isolated job, around=", options.get("around"))
+    _check_queues(options.get("queues", {}), {entry.queue for entry in entries})
     return Entries(planned, jobs)
+
+
+def _check_queues(listed: Collection[str], used: set[str]) -> None:
+    """Raise ``BadArgument`` if a limit misses its queue because of a spelling mistake.
+
+    An unused limit alone is no mistake, because several crontabs may share the option.
+    """
+    for name, queue in product(set(listed) - used, used.difference(listed)):
+        if _is_misspelling(str(name).lower(), queue.lower()):
+            raise BadArgument(
+                f"queues= lists {shown(name)}, which no job uses, but not the queue {queue!r}. "
+                f"Correct the spelling, or list {queue!r} too"
+            )
+
+
+def _is_misspelling(one: str, other: str) -> bool:
+    """Return whether two names differ only by swapped letters, or by one missing character.
+
+    A replaced letter or another number does not count, as in "shard-a" and "shard-b".
+    """
+    difference = (Counter(one) - Counter(other)) + (Counter(other) - Counter(one))
+    has_same_numbers = re.findall(r"\d+", one) == re.findall(r"\d+", other)
+    return (
+        has_same_numbers
+        and difference.total() <= 1
+        and bool(get_close_matches(one, [other], 1, 0.75))
+    )
 
 
 def check_options(arg: object) -> CronOptions:

@@ -6,10 +6,11 @@ from functools import partial
 
 import pytest
 
-from otpy import aio, process
+from otpy import BadArgument, aio, process
 from otpy._runtime._current import current
 from otpy.cron import Entry, MemoryLedger
 from otpy.cron._limits import Limits
+from otpy.cron._options import read_entries
 from otpy.cron._survey import PAGE
 from tests.cron.distance import distance, longest_pause  # noqa: F401 - pytest finds it here
 from tests.cron.virtual import MINUTE, Ran, World
@@ -188,3 +189,28 @@ def test_a_run_costs_no_more_behind_a_longer_line(distance):
 
     for short, long in zip(cost(2 * PAGE), cost(6 * PAGE), strict=True):
         assert long < 1.5 * short
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("listed", ["reprots", "report", "Reports", "reportss"])
+def test_a_misspelt_queue_is_refused(listed):
+    queue = {"queue": "reports"}
+    for jobs in ({"crontab": [(DAILY, print, queue)]}, {"jobs": [(print, queue)]}):
+        with pytest.raises(BadArgument, match=f"lists '{listed}', .* not the queue 'reports'"):
+            read_entries({**jobs, "queues": {listed: 2}})
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("used", "listed"),
+    [
+        ("default", ["reports"]),
+        ("reports", ["reports", "report"]),
+        ("shard-a", ["shard-b"]),
+        ("tenant1", ["tenant12"]),
+        ("eu-to-us", ["us-to-eu"]),
+    ],
+)
+def test_the_limit_of_another_crontab_is_accepted(used, listed):
+    options = {"crontab": [(DAILY, print, {"queue": used})], "queues": dict.fromkeys(listed, 2)}
+    assert read_entries(options).crontab
