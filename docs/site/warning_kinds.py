@@ -270,18 +270,6 @@ WARNINGS: dict[str, Kind] = {
         ),
     ),
     # Cron.
-    "unknown_cron_job": Kind(
-        loggers=("otpy.cron",),
-        quote="waits, because no running node has its job",
-        cause=(
-            "`cron.add` has stored an entry whose job no running node has declared, so the entry "
-            "does not run yet."
-        ),
-        remedy=(
-            'Check the job\'s name, and declare it in the option "jobs" of `Cron`. To delete the '
-            "entry, call `cron.remove`."
-        ),
-    ),
     "unsafe_cron_database": Kind(
         loggers=("otpy.cron",),
         quote="cron may repeat or lose slots, because of",
@@ -309,8 +297,8 @@ WARNINGS: dict[str, Kind] = {
         quote="this worker serves nothing while its tree stops",
         cause=(
             "gunicorn replaces its workers after a number of requests, and these workers also run "
-            "your children. Each replacement stops those children, and kills the jobs that do not "
-            "finish in time."
+            "your children. Each replacement restarts those children, and the worker serves no "
+            "requests while they stop."
         ),
         remedy=(
             'Run the children in a separate program with `otpy run`. In Django, set `"IN_WORKERS": '

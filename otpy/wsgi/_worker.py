@@ -49,9 +49,9 @@ SERVERS = (
 )
 TEST_CLIENTS = ("werkzeug.test.", "webtest.", "httpx.", "falcon.testing.")
 RECYCLED = (
-    "with --max-requests this worker serves nothing while its tree stops, and kills the jobs that "
-    "take longer than %g s. Run the children with `otpy run` instead (in Django set "
-    '"IN_WORKERS": False and use `manage.py otpy run`)'
+    "with --max-requests this worker serves nothing while its tree stops, for up to %g s. Run the "
+    'children with `otpy run` instead (in Django set "IN_WORKERS": False and use `manage.py otpy '
+    "run`)"
 )
 
 
