@@ -5,8 +5,10 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from datetime import UTC, timedelta
 from itertools import chain
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
+from otpy._runtime._mistakes import warning_named
+from otpy._runtime.logger import logger
 from otpy._system.dates import datetime
 from otpy.cron._tables import FORMAT, MOVED, Row
 from otpy.terms.errors import BadArgument, StoreRefused
@@ -17,8 +19,7 @@ if TYPE_CHECKING:
     from otpy.cron._redis_history import History
     from otpy.election._fence.places import Place
 
-T = TypeVar("T")
-
+LOG = logger("otpy.cron")
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
 NO_LIMIT = 2**62  # it stands for a time or a number of rows
@@ -41,40 +42,26 @@ def span(seconds: float) -> int:
     return round(seconds * 1_000_000)
 
 
-class Transaction(Protocol):
+class Transaction(ABC):
     """A transaction of the database. Placeholders are ``?``."""
 
-    def rows(self, sql: str, *values: Any) -> list[Row]:
-        """Return the rows of a query."""
-        ...
-
-    def change(self, sql: str, *values: Any) -> int:
-        """Make a change, and return the number of rows."""
-        ...
-
-    def write(self, sql: str, *values: Any) -> None:
-        """Make a change without a round trip: it may travel with the next statement."""
-        ...
-
-    @property
-    def connection(self) -> Any:
-        """The connection of the driver, for users' own statements."""
-        ...
-
-
-class EncodedTransaction(ABC):
-    """A transaction in a database whose encoding may not cover all of Unicode."""
+    connection: Any  # the driver's connection, for the statements of a job
 
     @abstractmethod
-    def can_store(self, text: str) -> bool:
-        """Return whether the database's encoding can represent every character of ``text``."""
+    def rows(self, sql: str, *values: Any) -> list[Row]:
+        """Return the rows of a query."""
 
+    @abstractmethod
+    def change(self, sql: str, *values: Any) -> int:
+        """Make a change, and return the number of rows."""
 
-def storable(made: Transaction, text: str | None) -> str | None:
-    """Return ``text``, escaped to ASCII if the database could not store it otherwise."""
-    if text is not None and isinstance(made, EncodedTransaction) and not made.can_store(text):
-        return text.encode("ascii", "backslashreplace").decode()
-    return text
+    def write(self, sql: str, *values: Any) -> None:
+        """Make a change, which a server may get only with the next round trip."""
+        self.change(sql, *values)
+
+    def storable(self, text: str) -> str:
+        """Return ``text``, escaped to ASCII if the database's encoding lacks a character of it."""
+        return text
 
 
 class Database(ABC):
@@ -141,7 +128,7 @@ class Database(ABC):
         """Where the fence finds the slots once ``open`` has returned, or None if it cannot."""
         return None
 
-    def need(self, fetch: Callable[["History"], T]) -> T | None:  # noqa: B027 - SQL sees all rows
+    def need[T](self, fetch: Callable[["History"], T]) -> T | None:  # noqa: B027 - SQL sees all rows
         """Let this transaction see finished slots, or stored entries that are over, in Redis."""
 
     def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
@@ -183,21 +170,28 @@ class LedgerMoved(StoreRefused):
     """The rows of this file have moved to the cluster's database."""
 
 
-def check_format(version: int) -> None:
+def check_format(version: int | None) -> None:
     """Raise ``StoreRefused`` for a ledger of a later format, or one that has moved."""
     if version == MOVED:
         raise LedgerMoved(
             "the rows of this ledger have moved to the database of OTPY_CLUSTER. Set that variable "
             'here too, or give that database as "ledger". For an empty ledger, delete the file'
         )
-    if version > FORMAT:
+    if version is not None and version > FORMAT:
         raise StoreRefused(f"a later version of otpy made this ledger (format {version})")
 
 
-def stored_format(made: Transaction) -> int:
-    """Return the format that the ledger states, or 0 if it states none."""
-    found = made.rows("SELECT value FROM otpy_cron_number WHERE name = 'format'")
-    return int(found[0][0]) if found else 0
+def read_number(made: Transaction, name: str) -> int | None:
+    """Return a value of ``otpy_cron_number``, or None if there is no such row."""
+    found = made.rows("SELECT value FROM otpy_cron_number WHERE name = ?", name)
+    return int(found[0][0]) if found else None
+
+
+def warn_of_risks(server: str, risks: Iterable[str]) -> None:
+    """Log the settings of a server that only its operator can change."""
+    for risk in risks:
+        text = "cron may repeat or lose slots, because of %s: %s"
+        LOG.warning(text, server, risk, extra=warning_named("unsafe_cron_database"))
 
 
 # Statements about many rows. Each has ``{}`` in the place of a list.

@@ -42,7 +42,6 @@ from otpy.cron._database import (
     select_all,
     select_each,
     span,
-    storable,
     update_all,
 )
 from otpy.cron._machines.backlog import Backlog
@@ -133,17 +132,17 @@ class NeedsLock(Exception):
     """A turn without the lock has found something to write."""
 
 
-class ReadOnly:
+class ReadOnly(Transaction):
     """A transaction that raises ``NeedsLock`` in place of each change."""
 
     def __init__(self, made: Transaction) -> None:
-        self.rows, self.connection = made.rows, made.connection
+        self._made = made
 
-    def write(self, sql: str, *values: Any) -> NoReturn:
-        """Refuse a change."""
+    def rows(self, sql: str, *values: Any) -> list[Row]:
+        return self._made.rows(sql, *values)
+
+    def change(self, sql: str, *values: Any) -> NoReturn:
         raise NeedsLock
-
-    change = write
 
 
 class Ledger:
@@ -518,7 +517,7 @@ class Turn:
     def _ending(self, end: End) -> tuple[Any, ...]:
         finished = None if end.state == "waiting" else self.now
         until = None if end.until is None else micros(end.until)
-        claim, reason = end.claim, storable(self.made, end.reason)
+        claim, reason = end.claim, end.reason and self.made.storable(end.reason)
         return end.state, finished, until, reason, self.ledger.holder, claim.attempt, claim.slot
 
     def is_done(self, claim: Claim) -> bool:

@@ -26,7 +26,7 @@ from dataclasses import replace
 
 from otpy._runtime.logger import logger
 from otpy._system import clocks
-from otpy.cron._database import Database, LedgerMoved, Transaction, insert_all, storable
+from otpy.cron._database import Database, LedgerMoved, Transaction, insert_all, read_number
 from otpy.cron._default_ledger import DefaultDatabase
 from otpy.cron._definition import Definition
 from otpy.cron._ledger import EntryRow, Ledger, Turn
@@ -64,7 +64,7 @@ class Move:
         self.target.open()
         digest = int.from_bytes(hashlib.sha256(self.cluster.encode()).digest()[:7])
         with Ledger(self.target).turn() as turn:
-            owner = _number(turn.made, CLUSTER)
+            owner = read_number(turn.made, CLUSTER)
             if owner is None:
                 turn.set_number(CLUSTER, digest)
         if owner not in (None, digest):
@@ -77,7 +77,7 @@ class Move:
         if file is None or not file.exists():
             return self.target
         with file.reading() as made:
-            if _number(made, MOVE) is not None:
+            if read_number(made, MOVE) is not None:
                 return self.target
             is_used = bool(Turn(Ledger(file), made).living_holders())
         return file if is_used or not self.target.exists() else self.target
@@ -111,7 +111,7 @@ class Move:
     def _seal(self, file: DefaultDatabase, holder: str) -> int | None:
         """Return the id of the move, or None if the file must stay in use."""
         with file.transaction() as made:
-            if (number := _number(made, MOVE)) is not None:
+            if (number := read_number(made, MOVE)) is not None:
                 return number
             turn = Turn(Ledger(file), made)
             known = {name for (name,) in made.rows("SELECT name FROM otpy_cron_number")}
@@ -135,7 +135,7 @@ class Move:
         name = f"{MOVE} {number} {part}"
         query = f"SELECT rowid, {columns} FROM {rest} AND rowid > ? ORDER BY rowid LIMIT ?"
         with Ledger(self.target).turn() as turn, file.reading() as made:
-            rows = made.rows(query, _number(turn.made, name) or 0, most)
+            rows = made.rows(query, read_number(turn.made, name) or 0, most)
             if rows:
                 merge(turn, [row[1:] for row in rows])
                 turn.set_number(name, rows[-1][0])
@@ -148,11 +148,6 @@ class Move:
         self.target.close()
         if self.file is not None:
             self.file.close()
-
-
-def _number(made: Transaction, name: str) -> int | None:
-    found = made.rows("SELECT value FROM otpy_cron_number WHERE name = ?", name)
-    return int(found[0][0]) if found else None
 
 
 def _check_own_tables(made: Transaction, file: DefaultDatabase) -> None:
@@ -172,7 +167,7 @@ def _check_own_tables(made: Transaction, file: DefaultDatabase) -> None:
 def _merge_numbers(turn: Turn, rows: Sequence[Row]) -> None:
     """Keep the higher numbers. A start of the cluster with an old number would skip ``@reboot``."""
     for name, value in rows:
-        turn.set_number(name, max(value, _number(turn.made, name) or 0))
+        turn.set_number(name, max(value, read_number(turn.made, name) or 0))
 
 
 def _merge_crontabs(turn: Turn, rows: Sequence[Row]) -> None:
@@ -218,9 +213,8 @@ def _definition(row: StoredRow) -> Definition:
 
 def _age(row: StoredRow) -> tuple[int, float]:
     """Return when an entry was added or removed, and how far it has run."""
-    return row.position % SECONDS if row.is_removed else _definition(
-        row
-    ).added, row.last.timestamp()
+    changed = row.position % SECONDS if row.is_removed else _definition(row).added
+    return changed, row.last.timestamp()
 
 
 def _work(row: StoredRow) -> tuple[str, Definition]:
@@ -239,7 +233,7 @@ def _merge_slots(turn: Turn, rows: Sequence[Row]) -> None:
         turn.made,
         f"INSERT INTO otpy_cron_slot ({SLOT_COLUMNS}) VALUES {{}} ON CONFLICT (name, slot) DO "
         f"UPDATE SET {sets} WHERE otpy_cron_slot.attempt = 0 AND excluded.attempt > 0",
-        [(*row, reason and storable(turn.made, reason.replace("\0", ""))) for *row, reason in rows],
+        [(*row, reason and turn.made.storable(reason.replace("\0", ""))) for *row, reason in rows],
     )
 
 

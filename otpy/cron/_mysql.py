@@ -11,14 +11,20 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-from otpy._runtime._mistakes import warning_named
 from otpy._runtime.logger import logger
 from otpy._stores.creation import ensure_table
 from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW
 from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
-from otpy.cron._database import Database, Transaction, check_format, span, stored_format
+from otpy.cron._database import (
+    Database,
+    Transaction,
+    check_format,
+    read_number,
+    span,
+    warn_of_risks,
+)
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron._mysql_dialect import tables, translated
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
@@ -50,8 +56,10 @@ GRANTS = "".join(GRANT.format(one, "...;\n") for one in TABLES + ADDED_TABLES)
 CONNECTION_ENDED = (1053, 1927, 4031)  # numbers of errors
 
 
-class MySQLTransaction:
+class MySQLTransaction(Transaction):
     """A transaction. Each round trip has a deadline of its own."""
+
+    connection: "Connection"
 
     def __init__(
         self, connection: "Connection", timeout: float, unchecked: "Primary | None" = None
@@ -63,17 +71,14 @@ class MySQLTransaction:
         self.unsent: list[str] = []
 
     def rows(self, sql: str, *values: Any) -> list[Row]:
-        """Return the rows of a query."""
         self.unsent.append(self.connection.bound(translated(sql), values))
         return self.send().rows
 
     def change(self, sql: str, *values: Any) -> int:
-        """Make a change, and return the number of rows."""
         self.unsent.append(self.connection.bound(translated(sql), values))
         return self.send().count
 
     def write(self, sql: str, *values: Any) -> None:
-        """Make a change with the next round trip."""
         self.unsent.append(self.connection.bound(translated(sql), values))
         if sum(map(len, self.unsent)) > MAX_UNSENT:
             self.send()
@@ -152,7 +157,7 @@ class MySQLDatabase(Database):
                 for table in TABLES:
                     _use_every_right(made, table)
             with self.reading() as made:
-                check_format(stored_format(made))
+                check_format(read_number(made, "format"))
         except StoreRefused as error:
             if code_of(error) not in NO_RIGHT:
                 raise
@@ -160,14 +165,8 @@ class MySQLDatabase(Database):
         if not all(map(self._migrate, ADDED_TABLES, added)):
             raise StoreRefused(NOT_MIGRATED.format(";\n".join(self.migration_scripts()[1:])))
         if not self._is_checked:
-            for risk in self._primary.risks(clocks.monotonic() + self.request_timeout):
-                where = self._primary.dialer.where
-                LOG.warning(
-                    "cron may repeat or lose slots, because of %s: %s",
-                    where,
-                    risk,
-                    extra=warning_named("unsafe_cron_database"),
-                )
+            risks = self._primary.risks(clocks.monotonic() + self.request_timeout)
+            warn_of_risks(self._primary.dialer.where, risks)
             self._is_checked = True
 
     def _migrate(self, table: str, statement: str) -> bool:

@@ -19,19 +19,19 @@ from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._runtime.logger import logger
+from otpy._stores import postgres
 from otpy._stores.api_roles import API_ROLES, close_tables, owners_script
 from otpy._stores.creation import CLUSTER_SCHEMA, create_in_postgres, ensure_table
 from otpy._stores.dialer import has_ended
-from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY
+from otpy._stores.postgres import NO_RIGHT, READ_ONLY, quoted, sqlstate
 from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._database import (
     Database,
-    EncodedTransaction,
     Transaction,
     check_format,
-    stored_format,
+    read_number,
 )
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, WAITING_INDEX, Row
@@ -62,11 +62,9 @@ LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 # SQLSTATEs.
 RAISED_BY_TRIGGER = "P0001"
-LOCK_NOT_AVAILABLE = "55P03"
 PROTOCOL_VIOLATION = "08P01"  # the code of every error that PgBouncer raises itself
 
 RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
-GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
 GRANT_ON = f"GRANT {', '.join(RIGHTS)} ON {{}} TO {{}}"
 # Copies each role's privileges from the table of slots to a new table. The roles of Supabase's
 # public API are left out.
@@ -98,8 +96,10 @@ JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE pg_class.oid = to_reg
 HAS_API_ROLE = f"EXISTS ({API_ROLES} AND pg_has_role(oid, 'USAGE'))"
 
 
-class PostgresTransaction(EncodedTransaction):
+class PostgresTransaction(Transaction):
     """A transaction. Each round trip has a deadline of its own."""
+
+    connection: "Connection"
 
     def __init__(self, database: "PostgresDatabase", connection: "Connection") -> None:
         import psycopg
@@ -111,12 +111,10 @@ class PostgresTransaction(EncodedTransaction):
         self._unsent: list[str] = []
 
     def rows(self, sql: str, *values: Any) -> list[Row]:
-        """Return the rows of a query."""
         self.change(sql, *values)
         return self._cursor.fetchall()
 
     def change(self, sql: str, *values: Any) -> int:
-        """Make a change, and return the number of rows."""
         self.write(sql, *values)
         message, self._unsent = ";\n".join(self._unsent), []
         self.connection.until = clocks.monotonic() + self.database.request_timeout
@@ -126,7 +124,6 @@ class PostgresTransaction(EncodedTransaction):
         return self._cursor.rowcount
 
     def write(self, sql: str, *values: Any) -> None:
-        """Make a change with the next round trip."""
         if values:
             query = self.database.qualified(sql.replace("?", "\0")).replace("%", "%%")
             template = query.replace("\0", "%s").encode(self.connection.info.encoding)
@@ -134,7 +131,10 @@ class PostgresTransaction(EncodedTransaction):
         else:
             self._unsent.append(self.database.qualified(sql))
 
-    def can_store(self, text: str) -> bool:
+    def storable(self, text: str) -> str:
+        return text if self._can_store(text) else text.encode("ascii", "backslashreplace").decode()
+
+    def _can_store(self, text: str) -> bool:
         import psycopg
 
         setting = self.connection.info.parameter_status
@@ -165,6 +165,7 @@ class PostgresDatabase(Database):
     def __init__(self, url: object, schema: str | None = None) -> None:
         self.url = url
         self.schema = schema
+        self._quoted_schema = quoted(schema or "")
         self._connections = database_of(url)
         self._ahead: float | None = None  # seconds from the monotonic clock to the server's
         self._checked_at = -INFINITE  # when the connection last told the time
@@ -193,10 +194,6 @@ class PostgresDatabase(Database):
             return sql
         return TABLE.sub(lambda found: f"{self._quoted_schema}.{found[0]}", sql)
 
-    @property
-    def _quoted_schema(self) -> str:
-        return '"{}"'.format((self.schema or "").replace('"', '""'))
-
     # The tables.
 
     def open(self) -> None:
@@ -212,7 +209,7 @@ class PostgresDatabase(Database):
             if not all(granted):
                 added = compress(ADDED_TABLES, self._has(made, *ADDED_TABLES))
                 raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant(*added)}")
-            check_format(stored_format(made))
+            check_format(read_number(made, "format"))
             missing = [table for table in ADDED_TABLES if not self._may_use(made, table)]
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
@@ -245,7 +242,7 @@ class PostgresDatabase(Database):
                     made.write(script)
                 return self._may_use(made, table)
         except StoreError as error:
-            if _state(error.__cause__) not in (NO_RIGHT, RAISED_BY_TRIGGER):
+            if sqlstate(error) not in (NO_RIGHT, RAISED_BY_TRIGGER):
                 raise
             return False
 
@@ -257,7 +254,7 @@ class PostgresDatabase(Database):
         with self.reading() as made:  # the search path may begin with another schema
             query = f"SELECT {SCHEMA_OF}, quote_ident(current_user), {HAS_API_ROLE}"
             ((self._found_schema, role, has_api_role),) = made.rows(query, TABLES[0])
-        first = [FIRST_SCRIPT, STATE_FORMAT, GRANT.replace("...", role)]
+        first = [FIRST_SCRIPT, STATE_FORMAT, GRANT_ON.format(", ".join(TABLES), role)]
         if self.schema is not None:
             first.insert(0, f"CREATE SCHEMA IF NOT EXISTS {self._quoted_schema}")
             first.append(f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO {role}")
@@ -328,19 +325,16 @@ class PostgresDatabase(Database):
                     made.rows("SELECT 1")
                 return
             except StoreError as error:
-                cause = error.__cause__
-                if _state(cause) != PROTOCOL_VIOLATION:
+                if sqlstate(error) != PROTOCOL_VIOLATION:
                     raise
                 if not tries_left:
                     raise StoreRefused(
                         f"{error}. Cron needs transactions: give PgBouncer pool_mode = transaction"
-                    ) from cause
+                    ) from error
 
     def _grant(self, *added_tables: str) -> str:
         grant = GRANT_ON.format(", ".join(TABLES + added_tables), "...")
-        usage = (
-            "" if self.schema is None else f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO ...; "
-        )
+        usage = f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO ...; " if self.schema else ""
         return f"The owner of the tables must run: {usage}{self.qualified(grant)};"
 
     # Transactions.
@@ -369,7 +363,7 @@ class PostgresDatabase(Database):
 
         connection = self._connected()
         made = PostgresTransaction(self, connection)
-        made.write(f"BEGIN; {BEGIN_ON_PRIMARY}")
+        made.write(f"BEGIN; {postgres.BEGIN_ON_PRIMARY}")
         made.limit(
             idle_in_transaction_session_timeout=IDLE_TIMEOUT,
             lock_timeout=LOCK_TIMEOUT,
@@ -398,15 +392,15 @@ class PostgresDatabase(Database):
 
     def _error(self, error: Exception) -> StoreError:
         """Give up the connection after an error, and return what to raise."""
-        state, why = _state(error), str(error).strip()
+        state, why = sqlstate(error), str(error).strip()
         # A lost connection or a read-only server is a temporary failure, because the next
         # connection may reach another server.
         if state in (None, *READ_ONLY):
-            return StoreError(self._connections.failed(NO_PRIMARY if state else why))
+            return StoreError(self._connections.failed(postgres.NO_PRIMARY if state else why))
         self._connections.close()
         if state == NO_RIGHT:
             return StoreRefused(f"PostgreSQL: {why}. {self._grant()}")
-        if state == LOCK_NOT_AVAILABLE:
+        if state == postgres.LOCKED:
             values = {"lock": LOCK_NUMBER, "seconds": IDLE_TIMEOUT}
             with suppress(StoreError):  # the role may lack the right
                 self._connections.ask(END_SILENT_HOLDER, values, self.request_timeout)
@@ -541,7 +535,3 @@ class _Heartbeat:
 
 def _set_limit(name: str, seconds: float) -> str:
     return f"SET LOCAL {name} = {min(round(seconds * 1000), LONGEST_TIMEOUT)}"
-
-
-def _state(error: BaseException | None) -> str | None:
-    return getattr(error, "sqlstate", None)

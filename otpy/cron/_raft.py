@@ -17,7 +17,7 @@ from otpy._runtime._current import current
 from otpy._runtime.ports import Clock
 from otpy._runtime.waiting import pause_before_retry
 from otpy._system.dates import datetime, utc_time
-from otpy.cron._database import Database, check_format, stored_format
+from otpy.cron._database import Database, check_format, read_number
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, changes_since, whole
 from otpy.cron._raft_envelopes import Envelopes
 from otpy.cron._row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
@@ -51,7 +51,7 @@ class RaftDatabase(Database):
 
     def open(self) -> None:
         with self.transaction() as made:
-            check_format(stored_format(made))
+            check_format(read_number(made, "format"))
 
     def exists(self) -> bool:
         self.open()

@@ -14,13 +14,11 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from otpy._runtime._mistakes import warning_named
-from otpy._runtime.logger import logger
 from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron import _row_copy as row_copy
-from otpy.cron._database import Database, T, check_format, span, stored_format
+from otpy.cron._database import Database, check_format, read_number, span, warn_of_risks
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes
 from otpy.cron._redis_history import History, as_json
 from otpy.cron._redis_scripts import BEGIN, COMMIT, KEYS
@@ -28,7 +26,6 @@ from otpy.cron._sqlite import SqliteTransaction
 from otpy.cron._tables import STATE_FORMAT
 from otpy.terms.errors import StoreError
 
-LOG = logger("otpy.cron")
 LOCK_PAUSE = 0.005  # seconds between two attempts to get the lock, at first
 ATTEMPTS_WITHOUT_LOCK = 4  # attempts of ``overwriting``
 FULL = (
@@ -57,19 +54,12 @@ class RedisDatabase(Database):
             until = clocks.monotonic() + self.request_timeout
             self._primary.check_eviction(self._primary.inspected(until))
         with self.reading() as made:
-            check_format(version := stored_format(made))
+            check_format(version := read_number(made, "format"))
         if not version:
             with self.transaction() as made:
                 made.write(STATE_FORMAT)
         if not self._is_checked:
-            for risk in self._risks():
-                where = self._primary.where
-                LOG.warning(
-                    "cron may repeat or lose slots, because of %s: %s",
-                    where,
-                    risk,
-                    extra=warning_named("unsafe_cron_database"),
-                )
+            warn_of_risks(self._primary.where, self._risks())
             self._is_checked = True
 
     def _risks(self) -> list[str]:
@@ -125,7 +115,7 @@ class RedisDatabase(Database):
         with self._in_copy("") as copy:
             yield SqliteTransaction(copy)
 
-    def need(self, fetch: Callable[[History], T]) -> T:
+    def need[T](self, fetch: Callable[[History], T]) -> T:
         return fetch(self._history)
 
     @contextmanager

@@ -18,7 +18,7 @@ from otpy._runtime.logger import logger
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
-from otpy.cron._database import Database, check_format, stored_format
+from otpy.cron._database import Database, Transaction, check_format, read_number
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
@@ -29,23 +29,17 @@ CREATION_TIME = 10.0  # seconds for which an empty file may be one that another 
 MAX_CHECKED_BYTES = 8 << 20  # the largest file that is checked at the start; the check locks it
 
 
-class SqliteTransaction:
-    """A transaction."""
+class SqliteTransaction(Transaction):
+    connection: sqlite3.Connection
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self.connection = connection
 
     def rows(self, sql: str, *values: Any) -> list[Row]:
-        """Return the rows of a query."""
         return self.connection.execute(sql, values).fetchall()
 
     def change(self, sql: str, *values: Any) -> int:
-        """Make a change, and return the number of rows."""
         return self.connection.execute(sql, values).rowcount
-
-    def write(self, sql: str, *values: Any) -> None:
-        """Make a change."""
-        self.connection.execute(sql, values)
 
 
 class SqliteDatabase(SqliteFile, Database):
@@ -106,7 +100,7 @@ class SqliteDatabase(SqliteFile, Database):
             is_new = not _has_tables(made)
             made.write(SCHEMA[-1])
             try:
-                check_format(stored_format(made))
+                check_format(read_number(made, "format"))
             except StoreRefused as error:
                 raise type(error)(f"{self.path}: {error}") from None
             for statement in (*SCHEMA, *MIGRATIONS, STATE_FORMAT):

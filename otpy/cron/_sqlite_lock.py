@@ -9,7 +9,7 @@ import threading
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
-from otpy._stores.sqlite import LOCKED
+from otpy._stores.sqlite import is_locked
 from otpy._system import clocks
 from otpy.terms.errors import StoreError
 
@@ -19,9 +19,7 @@ PROGRESS_STEPS = 100_000  # steps of SQLite's virtual machine between two signs 
 
 def is_locked_out(error: BaseException | None) -> bool:
     """Return whether an error, or its cause, says that another connection has SQLite's lock."""
-    if isinstance(error, sqlite3.Error):
-        return getattr(error, "sqlite_errorcode", 0) & 0xFF in LOCKED
-    return error is not None and is_locked_out(error.__cause__)
+    return error is not None and (is_locked(error) or is_locked_out(error.__cause__))
 
 
 class JobLock:

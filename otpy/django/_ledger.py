@@ -137,7 +137,8 @@ class DatabaseLedger(Database):
         self.is_lost = False
         try:
             with transaction.atomic(self.using):
-                made.begin()
+                if connection.vendor == "sqlite":
+                    made.write(LOCK_FILE)
                 has_begun, driver = True, connection.connection
                 transaction.on_commit(lambda: committed.append(None), self.using)
                 with (
@@ -220,7 +221,7 @@ class StandInLedger(DatabaseLedger):
         return other
 
 
-class JobTransaction:
+class JobTransaction(Transaction):
     """The statements of the ledger inside the transaction of a job."""
 
     def __init__(self, connection: Any, database: Database) -> None:
@@ -228,24 +229,13 @@ class JobTransaction:
         self.is_limited = False
         self._database = database
 
-    def begin(self) -> None:
-        """Take the lock of an SQLite file."""
-        if self.connection.vendor == "sqlite":
-            self.write(LOCK_FILE)
-
     def rows(self, sql: str, *values: Any) -> list[Row]:
-        """Return the rows of a query."""
         with self._executed(sql, values) as cursor:
             return list(cursor.fetchall())
 
     def change(self, sql: str, *values: Any) -> int:
-        """Make a change, and return the number of rows."""
         with self._executed(sql, values) as cursor:
             return int(cursor.rowcount)
-
-    def write(self, sql: str, *values: Any) -> None:
-        """Make a change."""
-        self.change(sql, *values)
 
     @contextmanager
     def _executed(self, sql: str, values: tuple[Any, ...]) -> Generator[Any]:
@@ -266,11 +256,7 @@ def _database(address: Address) -> Database:
         return postgres.PostgresDatabase(address)
     if address.vendor == "mysql":
         return mysql.MySQLDatabase(address)
-    return sqlite_database(str(address.name))
-
-
-def sqlite_database(name: str) -> SqliteDatabase:
-    """Return the SQLite database that Django has under this name, which may be in memory."""
+    name = str(address.name)
     return MemoryDatabase(name) if re.match(r"file:|:memory:$", name) else SqliteDatabase(name)
 
 
