@@ -23,8 +23,9 @@ from otpy._runtime.framework import JOINED
 from otpy._system.dates import datetime
 from otpy._system.frozen_time import unfrozen
 from otpy.cron import _client as client
+from otpy.cron._callables import Call
 from otpy.cron._definition import batches, define
-from otpy.cron._entry import Call, Entry, RunOptions, schedule_text
+from otpy.cron._entry import Entry, RunOptions, schedule_text
 from otpy.cron._ledger import SlotRow
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger

@@ -52,15 +52,11 @@ class Connection:
         """Do nothing: the nodes poll the ledger."""
 
     def close(self) -> None:
-        """Close the connection."""
         (self.move or self.ledger.database).close()
 
 
-class Clients:
+class Clients(dict[object, str]):
     """The names of the ``LedgerClient`` processes of one node, by their ledger."""
-
-    def __init__(self) -> None:
-        self.names: dict[object, str] = {}
 
 
 class LedgerClient(GenServer[Requests]):
@@ -90,7 +86,7 @@ class LedgerClient(GenServer[Requests]):
     def terminate(self, reason: Any, state: Requests) -> None:
         node = current().node
         node.on_demand.pop(self.name, None)
-        names = node.own(Clients).names
+        names = node.own(Clients)
         for key, name in list(names.items()):
             if name == self.name:
                 names.pop(key, None)
@@ -119,7 +115,7 @@ def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
         node = current().node
         key = _key(options)
         while True:
-            name = node.own(Clients).names.setdefault(key, f"otpy_cron_client_{next(node.numbers)}")
+            name = node.own(Clients).setdefault(key, f"otpy_cron_client_{next(node.numbers)}")
             if process.whereis(name) is None:
                 with suppress(AlreadyStarted):
                     gen_server.start(LedgerClient, _database(options), name=name)

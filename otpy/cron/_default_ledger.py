@@ -18,8 +18,9 @@ from typing import Any
 from urllib.parse import quote
 
 from otpy._system.files import make_folder
+from otpy.cron._callables import Call
 from otpy.cron._database import LedgerMoved
-from otpy.cron._entry import Call, Planned
+from otpy.cron._entry import Planned
 from otpy.cron._sqlite import SqliteDatabase
 from otpy.terms.errors import StoreRefused
 

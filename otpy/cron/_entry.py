@@ -3,7 +3,7 @@
 import re
 import sys
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, InitVar, dataclass, replace
 from datetime import UTC, timedelta, tzinfo
 from difflib import get_close_matches
@@ -234,6 +234,11 @@ class Planned:
     def next_after(self, after: datetime) -> datetime | None:
         """Return the first slot later than ``after``, if there is one."""
         return None if self.expression is None else self.expression.next_after(after, self.zone)
+
+    def slots_after(self, after: datetime) -> Iterator[datetime]:
+        while (following := self.next_after(after)) is not None:
+            yield following
+            after = following
 
     def has_times_of(self, other: "Planned") -> bool:
         """Return whether two entries have the same slots, however their schedules are spelled."""
@@ -604,6 +609,3 @@ def log_doubts(crontab: Iterable[Planned]) -> None:
     for doubt, (first, *others) in entries.items():
         more = f" and {len(others)} more" if others else ""
         LOG.warning("Cron entry %s (%r)%s: %s", first.name, first.expression, more, doubt)
-
-
-__all__ = ["Call", "Entry", "EntryOptions", "Planned", "plan_entry", "read_crontab", "read_zone"]

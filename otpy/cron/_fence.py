@@ -54,7 +54,6 @@ AND attempt = {self.token:d} AND state IN {ENTITLES} AND (
 
 
 def mark_of(claim: Claim, place: Place) -> SlotMark:
-    """Return the mark of an attempt."""
     return SlotMark(
         claim.name, claim.slot, claim.attempt, place.database, place.schema, 0, place.server
     )

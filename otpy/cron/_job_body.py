@@ -13,7 +13,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager, nullcontext
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any
 
 from otpy import gen_server, process, task
 from otpy._behaviours.results import IGNORE
@@ -265,11 +265,7 @@ def _start(job: Any, slot: Slot) -> None:
     if pid is IGNORE:
         return
     if not isinstance(pid, Pid):
-        _refuse_start(job, pid)
+        raise BadArgument(f"{job.__qualname__}.start_link returned {shown(pid)}; expected a Pid")
     reason = process.receive(Exit, where=lambda one: one.pid == pid).reason
     if not (isinstance(reason, Crash) and reason in SUCCESSFUL_EXITS):
         process.exit(reason)
-
-
-def _refuse_start(job: Any, result: object) -> NoReturn:
-    raise BadArgument(f"{job.__qualname__}.start_link returned {shown(result)}; expected a Pid")

@@ -8,7 +8,7 @@ from typing import Any
 
 from otpy._runtime._ending.phases import LingeringWork
 from otpy._runtime.process_state import Process
-from otpy.cron._ledger import Claim
+from otpy.cron._claims import Claim
 from otpy.terms.signals import Message
 
 CODE_ENDED = "job_code_ended"
@@ -45,11 +45,9 @@ class CodeOfCron:
         return list(self._by_entry.get(entry, ()))
 
     def add(self, code: JobCode) -> None:
-        """Remember code that begins."""
         self._by_entry.setdefault(code.claim.name, {})[code] = None
 
     def remove(self, code: JobCode) -> None:
-        """Forget code, if it is known."""
         others = self._by_entry.get(code.claim.name, {})
         others.pop(code, None)
         if not others:
@@ -61,14 +59,5 @@ class CodeOfCron:
             self.remove(code)
 
 
-class CodeOfNode:
-    """The code of a node's jobs, so that a restarted ``Cron`` knows what was left running."""
-
-    def __init__(self) -> None:
-        self._by_cron: dict[object, CodeOfCron] = {}
-
-    def of(self, cron: object) -> CodeOfCron:
-        """Return the code of the ``Cron`` with this name, for a process that starts under it."""
-        found = self._by_cron.setdefault(cron, CodeOfCron())
-        found.remove_ended()
-        return found
+class CodeOfNode(dict[object, CodeOfCron]):
+    """The code of each ``Cron`` by its name, so that a restarted one knows what still runs."""

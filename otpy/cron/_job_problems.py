@@ -15,8 +15,9 @@ from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
 from otpy._system.dates import datetime
+from otpy.cron._claims import Claim
 from otpy.cron._database import EPOCH, instant
-from otpy.cron._ledger import Claim, Turn
+from otpy.cron._ledger import Turn
 from otpy.cron._machines.slots import Function, Limit
 
 LOG = logger("otpy.cron")

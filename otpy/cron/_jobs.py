@@ -25,13 +25,14 @@ from otpy._runtime.process_state import Process
 from otpy._runtime.spawning import launch
 from otpy.cron._arguments import with_arguments
 from otpy.cron._claim_term import ClaimTerm
+from otpy.cron._claims import Claim, End, State
 from otpy.cron._database import micros, span
 from otpy.cron._entry import Planned
 from otpy.cron._isolated_jobs import isolated_runner
 from otpy.cron._job_body import Attempt, Runner
-from otpy.cron._job_code import CODE_ENDED, CodeOfNode, JobCode
+from otpy.cron._job_code import CODE_ENDED, CodeOfCron, CodeOfNode, JobCode
 from otpy.cron._job_problems import JobProblems
-from otpy.cron._ledger import Claim, End, Ledger, State, Turn
+from otpy.cron._ledger import Ledger, Turn
 from otpy.cron._limits import Limits
 from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR, Limit
@@ -130,7 +131,6 @@ class Jobs:
         self.stored = stored
         self.is_reviewed = False
         self.ledger = ledger
-        self.database = ledger.database
         self.record = record
         self.around = options.get("around")
         self.waits_for_killed = options.get("wait_for_killed", True)
@@ -139,7 +139,8 @@ class Jobs:
         self.running: dict[Claim, Running] = {}
         self.monitors: dict[Ref, Running] = {}
         self.held: dict[str, list[Running]] = {}  # by entry
-        self.code = node.own(CodeOfNode).of(options.get("name"))
+        self.code = node.own(CodeOfNode).setdefault(options.get("name"), CodeOfCron())
+        self.code.remove_ended()
         self.problems = JobProblems(node, planned)
 
     def claims(self) -> list[Claim]:
@@ -185,10 +186,6 @@ class Jobs:
 
     # The start.
 
-    def entry(self, name: str) -> Planned | None:
-        """Return an entry of the crontab, or a stored one that has an open slot."""
-        return self.planned.get(name) or self.stored.open.get(name)
-
     def run(self, claim: Claim, key: str) -> None:
         """Start a job in a process of its own, as soon as no code is in its way."""
         if claim in self.running:
@@ -229,14 +226,13 @@ class Jobs:
                 self.held.setdefault(name, []).append(job)
 
     def start(self, job: Running) -> None:
-        """Start the process of a job."""
         claim, entry = job.claim, job.planned.entry
         transaction = partial(SlotTransaction, self.ledger, claim, job.effect)
         slot = Slot(claim.name, claim.at, claim.attempt, claim.id, transaction)
         runner = self.runner(job, slot)
         body = Attempt(runner, slot)
-        if (place := self.database.place) is not None:
-            job.term = ClaimTerm(self.me, claim, self.database, place)
+        if (place := self.ledger.database.place) is not None:
+            job.term = ClaimTerm(self.me, claim, self.ledger.database, place)
         try:
             proc, ref = launch(
                 self.me, runner.kind, body, link=True, monitor=True, attach=job.attach
@@ -252,7 +248,7 @@ class Jobs:
             self.code.add(job.code)
         job.body, job.pid, job.began = body, proc.pid, self.node.clock.now()
         if claim.at is not None and claim.attempt == 1:
-            job.late = (self.database.now() - claim.at).total_seconds()
+            job.late = (self.ledger.database.now() - claim.at).total_seconds()
         if not self.is_isolated(job):
             self.limit_time(job)
         if entry.overlap in WAITING_OVERLAPS:
@@ -329,7 +325,7 @@ class Jobs:
             self.problems.single_runs_recovered(declared)
         elif outcome.state == "failed" and outcome.pause is None:
             reason = f"{outcome.reason} ({job.claim.id})"
-            self.problems.single_run_failed(declared, reason, self.database.now())
+            self.problems.single_run_failed(declared, reason, self.ledger.database.now())
 
     def judge(self, job: Running, reason: Any) -> Outcome:
         """Return the outcome of a job by the exit reason of its process, and log a failure."""
@@ -354,7 +350,7 @@ class Jobs:
         else:
             again = f"attempt {claim.attempt + 1} of {entry.max_attempts} follows in {pause:g} s"
             LOG.warning("%s: %s failed; %s: %s", self.node.name, claim.id, again, text)
-        self.problems.failed(claim.name, text, self.database.now())
+        self.problems.failed(claim.name, text, self.ledger.database.now())
         return Outcome("failed", text, pause)
 
     def cut_off(self, job: Running, text: str) -> Outcome:
@@ -369,7 +365,7 @@ class Jobs:
             LOG.warning(again, self.node.name, claim.id, text)
         else:
             LOG.error("%s: %s is interrupted: %s", self.node.name, claim.id, text)
-        self.problems.failed(claim.name, text, self.database.now())
+        self.problems.failed(claim.name, text, self.ledger.database.now())
         if claim.attempt >= most:
             return Outcome("interrupted", text)
         pause = CUT_OFF_PAUSE if entry.promise == "at_least_once" else self.pause_after(job)
@@ -395,7 +391,7 @@ class Jobs:
         if text is not None:  # PostgreSQL stores no character 0
             text = sendable(text[:MAX_REASON_LENGTH]).replace("\0", "?")
         if outcome.pause is not None:
-            state, until = "waiting", self.database.now() + timedelta(seconds=outcome.pause)
+            state, until = "waiting", self.ledger.database.now() + timedelta(seconds=outcome.pause)
         self.record(End(job.claim, state, text, until))
 
     def release(self, job: Running) -> None:
@@ -497,13 +493,14 @@ class Jobs:
 
     def seconds_until_next_slot(self, job: Running) -> float | None:
         """Return the seconds until the first slot that a job keeps from running, if any."""
-        planned = self.entry(job.claim.name) or job.planned
-        if planned.expression is None or planned.entry.overlap not in WAITING_OVERLAPS:
+        name = job.claim.name
+        planned = self.planned.get(name) or self.stored.open.get(name) or job.planned
+        if planned.entry.overlap not in WAITING_OVERLAPS:
             return None
-        now = self.database.now()
+        now = self.ledger.database.now()
         began = now - timedelta(seconds=self.node.clock.now() - job.began)
-        after = now if job.claim.name in self.paused else began
-        following = planned.expression.next_after(after, planned.zone)
+        after = now if name in self.paused else began
+        following = planned.next_after(after)
         if following is None:
             return None
         return (following - now).total_seconds() + planned.entry.jitter
@@ -521,7 +518,7 @@ class Jobs:
 
     def review_limits(self) -> None:
         """Report the limits under which slots wait while no job begins or ends."""
-        since = micros(self.database.now()) - span(QUEUE_WAIT_TIME)
+        since = micros(self.ledger.database.now()) - span(QUEUE_WAIT_TIME)
         room = self.limits.room()
         still = {limit for limit in self.ledger.backlog.awaited(since) if room[limit] <= 0}
         oldest: dict[Limit, Claim] = {}

@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from otpy._system.dates import datetime
-from otpy.cron._claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
+from otpy.cron._claims import Claim, Closed, Due, End, State, Verdicts, full_id
 from otpy.cron._database import (
     EPOCH,
     NO_LIMIT,
@@ -344,7 +344,6 @@ class Turn:
         return self._numbers.get(name, 0)
 
     def set_number(self, name: str, value: int) -> None:
-        """Store a number."""
         self.made.write(
             "INSERT INTO otpy_cron_number (name, value) VALUES (?, ?) "
             "ON CONFLICT (name) DO UPDATE SET value = excluded.value",
@@ -376,7 +375,6 @@ class Turn:
         return {row.name: row for row in map(EntryRow.of, rows)}
 
     def put_entries(self, rows: Sequence[EntryRow]) -> None:
-        """Store entries."""
         if rows:
             change = self.count("change")
             insert_all(
@@ -732,40 +730,11 @@ class Turn:
 
 
 def _slot_row(row: Row) -> SlotRow:
-    return SlotRow(
-        name=row[0],
-        slot=row[1],
-        at=_time(row[2]),
-        state="waiting" if row[3] == "new" else row[3],
-        attempt=row[4],
-        holder=row[5],
-        claimed_until=_time(row[6]),
-        started=_time(row[7]),
-        finished=_time(row[8]),
-        reason=row[9],
-    )
+    name, slot, at, state, attempt, holder, *times, reason = row
+    at, until, started, finished = (None if one is None else instant(one) for one in (at, *times))
+    state = "waiting" if state == "new" else state
+    return SlotRow(name, slot, at, state, attempt, holder, until, started, finished, reason)
 
 
 def _recency(row: SlotRow) -> tuple[bool, datetime, str]:
     return row.finished is None, row.started or row.finished or EPOCH, row.slot
-
-
-def _time(number: int | None) -> datetime | None:
-    return None if number is None else instant(number)
-
-
-__all__ = [
-    "Claim",
-    "Database",
-    "Due",
-    "End",
-    "EntryRow",
-    "Ledger",
-    "SlotRow",
-    "State",
-    "Turn",
-    "full_id",
-    "instant",
-    "micros",
-    "slot_id",
-]

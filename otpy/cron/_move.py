@@ -144,7 +144,6 @@ class Move:
             del self._parts[0]
 
     def close(self) -> None:
-        """Close both connections."""
         self.target.close()
         if self.file is not None:
             self.file.close()

@@ -13,16 +13,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from otpy.cron._claims import Claim, Closed, State, Verdicts, full_id
-from otpy.cron._database import (
-    MAX_PARTS,
-    chunks,
-    instant,
-    micros,
-    select_all,
-    select_each,
-    span,
-    update_all,
-)
+from otpy.cron._database import instant, micros, select_all, select_each, span, update_all
 from otpy.cron._fence import sweep
 from otpy.cron._machines import slots as machine
 from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
@@ -36,7 +27,8 @@ MAX_LAPSED = 20  # claims that one transaction takes over; each costs a round tr
 SWEEP_INTERVAL = 0.2  # seconds between two attempts to end the transactions of a lapsed claim
 LONG_LINE = 100  # ready entries of a queue beyond which an entry that is due again goes first
 COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason, started"
-WAITING = f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state = 'waiting'"
+SLOTS = f"SELECT {COLUMNS} FROM otpy_cron_slot"
+WAITING = f"{SLOTS} WHERE state = 'waiting'"
 STATES: Mapping[Verdict, State] = {
     "wait": "waiting",
     "skip": "skipped",
@@ -89,7 +81,7 @@ class Settlement:
 
     def settle(self, claims: Collection[Claim], ended: Iterable[str]) -> Verdicts:
         """Decide, and claim the slots that run here. ``claims`` are those that run here already."""
-        rows = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state IN ('new', 'claimed')")
+        rows = [_Row(*row) for row in self.made.rows(f"{SLOTS} WHERE state IN ('new', 'claimed')")]
         rows = self._check_claims(claims, rows)
         self.survey.load(self.turn, (row.key for row in rows))
         rows = self._relevant(rows)
@@ -130,9 +122,6 @@ class Settlement:
         names = {machine.split_key(key)[0] for key in (self.terms if others else ())}
         return known + [row for row in others if row.name in names or row.name in self.backlog]
 
-    def _read(self, sql: str, *values: Any) -> list[_Row]:
-        return [_Row(*row) for row in self.made.rows(sql, *values)]
-
     # The claims of this node.
 
     def _check_claims(self, claims: Collection[Claim], rows: list[_Row]) -> list[_Row]:
@@ -151,19 +140,17 @@ class Settlement:
                 self.verdicts.lost.append((claim, row.reason))
         if not missing:
             return rows
-        self.turn.need(lambda past: past.slots((claim.name, claim.slot) for claim in missing))
-        for part in chunks(missing, MAX_PARTS):
-            which = " OR ".join(["(name = ? AND slot = ?)"] * len(part))
-            keys = [value for claim in part for value in (claim.name, claim.slot)]
-            found = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE {which}", *keys)
-            by_key = {(row.name, row.slot): row for row in found}
-            for claim in part:
-                row = by_key.get((claim.name, claim.slot))
-                if row is None or row.attempt < claim.attempt:
-                    rows = [one for one in rows if (one.name, one.slot) != (claim.name, claim.slot)]
-                    rows.append(self._restore(claim))
-                elif (row.state, row.attempt) != ("done", claim.attempt):  # by slot.transaction()
-                    self.verdicts.lost.append((claim, machine.LOST_REASON))
+        keys = [(claim.name, claim.slot) for claim in missing]
+        self.turn.need(lambda past: past.slots(keys))
+        found = select_each(self.made, f"{SLOTS} WHERE name = ? AND slot = ?", keys)
+        by_key = {row[:2]: _Row(*row) for row in found}
+        for key, claim in zip(keys, missing, strict=True):
+            row = by_key.get(key)
+            if row is None or row.attempt < claim.attempt:
+                rows = [one for one in rows if (one.name, one.slot) != key]
+                rows.append(self._restore(claim))
+            elif (row.state, row.attempt) != ("done", claim.attempt):  # by slot.transaction()
+                self.verdicts.lost.append((claim, machine.LOST_REASON))
         return rows
 
     def _restore(self, claim: Claim) -> _Row:

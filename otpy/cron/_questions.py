@@ -28,22 +28,19 @@ ACTIONS = {"run": "runs", "pause": "pauses", "resume": "resumes"}
 ENDED = "its Cron has ended"
 
 
-class Crontabs:
-    """The ``Cron`` processes of one node, by their state."""
-
-    def __init__(self) -> None:
-        self.schedulers: WeakSet[Scheduler] = WeakSet()
+class Schedulers(WeakSet["Scheduler"]):
+    """The states of one node's ``Cron`` processes."""
 
 
 def add(node: Node, scheduler: "Scheduler") -> None:
     """Show the entries of a ``Cron`` process as long as it lives."""
-    node.own(Crontabs).schedulers.add(scheduler)
+    node.own(Schedulers).add(scheduler)
     node.listings["cron"] = lambda own: _list_entries(node, own)
     node.own(Subjects).questions.update(crons=crons, cron=entries, cron_action=act)
 
 
 def _living(node: Node) -> dict[str, "Scheduler"]:
-    return {one.name: one for one in list(node.own(Crontabs).schedulers) if one.pid in node.procs}
+    return {one.name: one for one in list(node.own(Schedulers)) if one.pid in node.procs}
 
 
 def _list_entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:
@@ -150,7 +147,7 @@ def _entry(info: EntryInfo, now: datetime, in_full: bool) -> Data:
         "job": info.job and sendable(f"{info.job}({arguments_text(info)})"),
         "paused": info.paused,
         "health": info.health,
-        "next": info.next_run and info.next_run.isoformat(),
+        "next": _iso(info.next_run),
         "error": _reason(tried[0]) if tried and tried[0].state != "done" else None,
         "runs": [_run(run, now, in_full) for run in info.runs],
     }

@@ -6,7 +6,7 @@ from dataclasses import replace
 from difflib import get_close_matches
 from functools import partial
 from itertools import islice
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from otpy import gen_server, process
 from otpy._runtime._current import current
@@ -29,7 +29,6 @@ from otpy.terms.errors import BadArgument, OtpyError, ReceiveTimeout, StoreError
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
-T = TypeVar("T")
 MAX_ROWS = 1_000_000  # rows of one request
 MAX_FOUND = 1000  # entries of one request
 
@@ -121,7 +120,8 @@ class Requests:
     def _is_request(self, request: Any) -> bool:
         match request:
             case (str(word), *values):
-                return word in self._handlers and _takes(self._handlers[word], values)
+                handler = self._handlers.get(word)
+                return handler is not None and handler.__code__.co_argcount == len(values) + 1
             case _:
                 return False
 
@@ -144,7 +144,7 @@ class Requests:
         with self._connected(), self.ledger.database.reading() as made:
             yield Turn(self.ledger, made)
 
-    def change(self, change: Callable[[Turn], T]) -> T:
+    def change[T](self, change: Callable[[Turn], T]) -> T:
         """Change the ledger. If the answer to the commit is lost, repeat it, which is safe."""
         results: list[T] = []
         while True:
@@ -212,7 +212,6 @@ class Requests:
         return {name: one.entry.expression for name, one in crontab.items()}
 
     def next_runs(self, name: Any, count: Any) -> Any:
-        """Return the next runs of an entry."""
         check_count("count", count, MAX_SLOTS)
         return next_runs(self.known(name), self.ledger.database.now(), count)
 
@@ -235,7 +234,6 @@ class Requests:
         return found
 
     def get(self, name: Any) -> EntryInfo | None:
-        """Describe an entry."""
         with self.reading() as turn:
             found = self._look_up(turn, name)
             if isinstance(found, Planned):
@@ -303,7 +301,6 @@ class Requests:
         return sum(self.change(partial(Turn.request, due=part)) for part in chunks(slots, MAX_STEP))
 
     def pause(self, name: Any, paused: bool) -> None:
-        """Pause an entry, or resume it."""
         self._change_entry(
             name,
             lambda turn, _: turn.pause(name, paused),
@@ -311,7 +308,6 @@ class Requests:
         )
 
     def reschedule(self, name: Any, expression: Any, zone: Any) -> None:
-        """Give an entry another schedule."""
         changed = rescheduled(self.known(name).entry, str(expression), zone)
 
         def of_stored(table: StoredTable, row: StoredRow) -> None:
@@ -368,10 +364,6 @@ class Requests:
             return False
 
         return self.change(remove)
-
-
-def _takes(handler: Any, values: Sequence[Any]) -> bool:
-    return bool(handler.__code__.co_argcount == len(values) + 1)
 
 
 def _planned(row: StoredRow) -> Planned:

@@ -100,7 +100,7 @@ class Roster:
         return [one for id_, one in self.crontabs.items() if id_ in alive]
 
     def living_jobs(self, turn: Turn) -> set[str]:
-        """Return the jobs that those nodes have declared."""
+        """Return the jobs that the living nodes have declared."""
         return {job for one in self.living(turn) for job in one.jobs}
 
     def goes_first(self, occasion: int) -> bool:
@@ -185,7 +185,14 @@ class Roster:
         """Mark this node as alive, and its crontab as used."""
         self.must_speak = False
         turn.set_number(f"{CRONTAB}{self.id}", turn.now)
-        _put_node(turn, self.holder, turn.until, self.start)
+        turn.made.write(
+            "INSERT INTO otpy_cron_node (holder, alive_until, start) VALUES (?, ?, ?) "
+            "ON CONFLICT (holder) DO UPDATE SET alive_until = excluded.alive_until, "
+            "start = excluded.start",
+            self.holder,
+            turn.until,
+            self.start,
+        )
 
     def leave(self, turn: Turn) -> None:
         """Remove this node."""
@@ -274,26 +281,8 @@ class Roster:
         return max((others[one][1] for one in spoken), default=None)
 
 
-def _put_node(turn: Turn, holder: str, alive_until: int, start: int | None) -> None:
-    turn.made.write(
-        "INSERT INTO otpy_cron_node (holder, alive_until, start) VALUES (?, ?, ?) "
-        "ON CONFLICT (holder) DO UPDATE SET alive_until = excluded.alive_until, "
-        "start = excluded.start",
-        holder,
-        alive_until,
-        start,
-    )
-
-
 def _crontab(text: str) -> Crontab:
-    found = _schedules(text)
-    jobs = frozenset(name.removeprefix(JOB) for name in found if name.startswith(JOB))
-    schedules = {name: one for name, one in found.items() if not name.startswith(JOB)}
-    return Crontab(schedules, 0, 0, jobs)
-
-
-def _schedules(text: str) -> dict[str, str]:
-    """Return stored schedules. Raises ``StoreRefused`` if their row is damaged."""
+    """Read a stored crontab. Raises ``StoreRefused`` if its row is damaged."""
     try:
         found: dict[str, str] = dict(json.loads(text))
     except ValueError, TypeError:
@@ -302,4 +291,6 @@ def _schedules(text: str) -> dict[str, str]:
             "DELETE FROM otpy_cron_entry WHERE change = 0. That deletes the recorded crontabs of "
             "all nodes, but no entry and no run"
         ) from None
-    return found
+    jobs = frozenset(name.removeprefix(JOB) for name in found if name.startswith(JOB))
+    schedules = {name: one for name, one in found.items() if not name.startswith(JOB)}
+    return Crontab(schedules, 0, 0, jobs)

@@ -33,7 +33,6 @@ def new_copy() -> sqlite3.Connection:
 
 
 def remove_rows(copy: sqlite3.Connection) -> None:
-    """Empty a copy."""
     for table in (*KEYS, "changed"):
         copy.execute(f"DELETE FROM {table}")
 
@@ -69,7 +68,6 @@ def changed_keys(copy: sqlite3.Connection) -> list[Row]:
 
 
 def read_row(copy: sqlite3.Connection, key: Row) -> Row | None:
-    """Return a row, if the copy has it."""
     return next(copy.execute(f"SELECT * FROM {key[0]} WHERE {BY_KEY[key[0]]}", key[1:]), None)
 
 

@@ -396,7 +396,6 @@ class Scheduler:
         self.wake()
 
     def seconds_until_due(self) -> float:
-        """Return the seconds until something is due."""
         is_copying = self.move is not None and self.move.is_copying
         if self.deployment.pending or not self.deployment.has_joined or is_copying:
             return 0.0
@@ -444,8 +443,7 @@ class Scheduler:
         """Use the host's file or the cluster's database. Claims move with the other rows."""
         database = self.database if self.move is None else self.move.advance(self.ledger.holder)
         if database is not self.database:
-            self.database = self.jobs.database = database
-            self.ledger.database = self.pruning.ledger.database = database
+            self.database = self.ledger.database = self.pruning.ledger.database = database
             self.is_open, self.tables, self.ledger.survey = False, set[str](), None
             self.deployment.has_joined, self.deployment.identity = False, None
             self.forget()

@@ -210,7 +210,6 @@ class StoredTable:
         return [name.removeprefix(STORED) for (name,) in rows]
 
     def count(self) -> int:
-        """Return how many entries there are."""
         sql = f"SELECT COUNT(*) FROM otpy_cron_entry WHERE change < 0 AND NOT {BETWEEN}"
         absent = self.turn.need(lambda past: past.absent_entries()) or 0
         return int(self.made.rows(sql, *_bounds(REMOVED))[0][0]) + absent

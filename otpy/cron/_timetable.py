@@ -3,6 +3,7 @@
 import heapq
 from collections.abc import Iterable
 from datetime import timedelta
+from itertools import islice, takewhile
 
 from otpy._system.dates import datetime
 from otpy.cron._claims import Due, slot_id
@@ -131,24 +132,13 @@ def missed_slots(planned: Planned, since: datetime, until: datetime) -> list[Due
 
     Raises ``BadArgument`` for too many.
     """
-    expression, name = planned.expression, planned.entry.name
-    found: list[Due] = []
-    at = None if expression is None else expression.next_after(since, planned.zone)
-    while expression is not None and at is not None and at <= until:
-        if len(found) == MAX_SLOTS:
-            raise BadArgument(f"more than {MAX_SLOTS} slots between {since} and {until}")
-        found.append(Due(name, slot_id(at), at))
-        at = expression.next_after(at, planned.zone)
-    return found
+    slots = takewhile(lambda at: at <= until, planned.slots_after(since))
+    times = list(islice(slots, MAX_SLOTS + 1))
+    if len(times) > MAX_SLOTS:
+        raise BadArgument(f"more than {MAX_SLOTS} slots between {since} and {until}")
+    return [Due(planned.entry.name, slot_id(at), at) for at in times]
 
 
 def next_runs(planned: Planned, now: datetime, count: int) -> list[datetime]:
     """Return the next runs of an entry after ``now``, in its time zone."""
-    found: list[datetime] = []
-    while planned.expression is not None and len(found) < count:
-        following = planned.expression.next_after(now, planned.zone)
-        if following is None:
-            break
-        now = following
-        found.append(now.astimezone(planned.zone))
-    return found
+    return [at.astimezone(planned.zone) for at in islice(planned.slots_after(now), count)]

@@ -4,18 +4,18 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field, replace
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from otpy._runtime._current import current_or_none
 from otpy._runtime.framework import JOINED
 from otpy._system import clocks
 from otpy._system.dates import datetime
-from otpy.cron._ledger import Claim, End, Ledger, Turn
+from otpy.cron._claims import Claim, End
+from otpy.cron._ledger import Ledger, Turn
 from otpy.cron._sqlite_lock import is_locked_out
 from otpy.election._fence.guard import SLOT_CONNECTION
 from otpy.terms.errors import BadArgument, LeaseLost, StoreError, StoreRefused
 
-T = TypeVar("T")
 LEAST_IDLE_LIMIT = 6.0  # seconds for which a job's transaction may be silent, with any claim_time
 LOCK_WAIT = 300.0  # further seconds for SQLite's lock; limited, because the job itself may hold it
 RETRY_INTERVAL = 0.5  # seconds between two attempts to reach the ledger
@@ -170,7 +170,7 @@ class SlotTransaction:
         with self.ledger.turn() as turn:
             return turn.is_done(self.claim)
 
-    def _patiently(self, action: Callable[[], T]) -> T:
+    def _patiently[T](self, action: Callable[[], T]) -> T:
         me, until = current_or_none(), clocks.monotonic() + self.database.idle_limit
         while True:
             try:

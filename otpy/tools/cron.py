@@ -18,10 +18,12 @@ from otpy import ra
 from otpy._runtime.framework import JOINED
 from otpy._system.dates import datetime
 from otpy.application import Application
+from otpy.cron._claims import Due, slot_id
 from otpy.cron._client import Connection
+from otpy.cron._database import Database
 from otpy.cron._default_ledger import DefaultDatabase
 from otpy.cron._entry import Planned, doubts_about, read_schedule
-from otpy.cron._ledger import Database, Due, Ledger, SlotRow, slot_id
+from otpy.cron._ledger import Ledger, SlotRow
 from otpy.cron._machines.expressions import REBOOT, BadExpression
 from otpy.cron._machines.intervals import Interval, read_times
 from otpy.cron._options import read_entries

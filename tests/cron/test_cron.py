@@ -8,7 +8,8 @@ import pytest
 
 from otpy import GenServer, Ok, Reply, StartError, cron, gen_server, process
 from otpy.cron import Call, Cron
-from otpy.cron._ledger import Claim, instant
+from otpy.cron._claims import Claim
+from otpy.cron._database import instant
 from otpy.cron._urls import open_database
 from otpy.terms.errors import BadArgument
 from otpy.testing import eventually

@@ -6,7 +6,9 @@ import pytest
 
 from otpy import Node, cron, process, supervisor
 from otpy.cron import Cron
-from otpy.cron._ledger import Due, Ledger, instant
+from otpy.cron._claims import Due
+from otpy.cron._database import instant
+from otpy.cron._ledger import Ledger
 from otpy.cron._urls import open_database
 from otpy.testing import eventually
 from tests.cron.virtual import HOUR, MINUTE, Ran, World

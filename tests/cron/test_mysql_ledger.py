@@ -6,7 +6,9 @@ from contextlib import closing
 import pytest
 
 from otpy import StoreError, cron, process
-from otpy.cron._ledger import Due, Ledger, instant
+from otpy.cron._claims import Due
+from otpy.cron._database import instant
+from otpy.cron._ledger import Ledger
 from otpy.cron._urls import open_database
 from otpy.testing import Proxy, assert_receive, eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures

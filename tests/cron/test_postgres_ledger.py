@@ -9,7 +9,9 @@ import pytest
 
 from otpy import StartError, cron, process
 from otpy.cron import Cron
-from otpy.cron._ledger import Claim, Due, Ledger, instant
+from otpy.cron._claims import Claim, Due
+from otpy.cron._database import instant
+from otpy.cron._ledger import Ledger
 from otpy.cron._machines.slots import Terms
 from otpy.cron._tables import TABLES
 from otpy.cron._urls import open_database

@@ -7,7 +7,9 @@ import pytest
 
 from otpy import StartError, StoreError, StoreRefused, Task, cron, supervisor
 from otpy.cron import Cron
-from otpy.cron._ledger import Due, Ledger, instant
+from otpy.cron._claims import Due
+from otpy.cron._database import instant
+from otpy.cron._ledger import Ledger
 from otpy.cron._redis_scripts import KEPT_DELETIONS, KEYS, PAGE_ROWS
 from otpy.cron._urls import open_database
 from otpy.testing import eventually

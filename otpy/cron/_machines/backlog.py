@@ -46,7 +46,6 @@ class Backlog:
         return name in self._entries
 
     def names(self) -> list[str]:
-        """Return all entries."""
         return [*self._delayed, *(name for line in self._lines.values() for name in line)]
 
     def put(self, name: str, ready_at: int, now: int) -> None:
@@ -68,7 +67,6 @@ class Backlog:
             heapq.heappush(self._heap, (ready_at, name))
 
     def remove(self, name: str) -> None:
-        """Take an entry out."""
         self._leave_line(name)
         self._delayed.pop(name, None)
         self._entries.pop(name, None)

@@ -19,7 +19,7 @@ from calendar import monthrange
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, time, timedelta, tzinfo
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import pairwise
 from typing import Literal
 
@@ -88,7 +88,6 @@ class MonthDays:
     last_weekday: bool = False  # LW
 
     def match(self, day: date) -> bool:
-        """Return whether the day matches."""
         if day.day in self.days:
             return True
         if not (self.last or self.last_weekday):
@@ -109,7 +108,6 @@ class WeekDays:
     counted: frozenset[tuple[int, int]] = frozenset()  # MON#2: the second Monday
 
     def match(self, day: date) -> bool:
-        """Return whether the day matches."""
         weekday = day.isoweekday() % 7
         if weekday in self.days or (weekday, (day.day + 6) // 7) in self.counted:
             return True
@@ -169,13 +167,20 @@ class Expression:
     def _next_fixed(self, after: datetime, zone: tzinfo) -> datetime | None:
         # A time in a gap that covers midnight moves to the next day, so the search begins earlier.
         day = after.astimezone(zone).date() - DAY
+        runs = range(len(self.hours) * len(self.minutes) * len(self.seconds))
         while (found := self._day_from(day)) is not None:
-            times = _Times(self, found, zone)
-            number = bisect_right(times, after)
-            if number < len(times):
-                return times[number]
+            time_of = partial(self._time_of_run, found, zone)
+            if (number := bisect_right(runs, after, key=time_of)) in runs:
+                return time_of(number)
             day = found + DAY
         return None
+
+    def _time_of_run(self, day: date, zone: tzinfo, number: int) -> datetime:
+        """Return the instant of a day's run, given its number within that day."""
+        number, second = divmod(number, len(self.seconds))
+        hour, minute = divmod(number, len(self.minutes))
+        at = time(self.hours[hour], self.minutes[minute], self.seconds[second])
+        return _shown_first(combined(day, at), zone)
 
     def _next_elapsed(self, after: datetime, zone: tzinfo) -> datetime | None:
         wall = _wall(after, zone)
@@ -224,21 +229,17 @@ class Expression:
         year, month, first = day.year, day.month, day.day
         while year <= LAST_YEAR:
             if month in self.months:
-                days = self._days(year, month)
+                days = self.days(year, month)
                 place = bisect_left(days, first)
                 if place < len(days):
                     return date(year, month, days[place])
             year, month, first = year + month // 12, month % 12 + 1, 1
         return None
 
-    def match_day(self, day: date) -> bool:
-        """Return whether the two day fields match, whatever the month."""
-        return day.day in self._days(day.year, day.month)
-
     def differs_from_utc(self, zone: tzinfo, year: int) -> bool:
         """Return whether the runs in a zone are others than in UTC, by the rules of a leap year."""
         days = {
-            month: [date(year, month, day) for day in self._days(year, month)]
+            month: [date(year, month, day) for day in self.days(year, month)]
             for month in self.months
         }
         noons = (datetime(year, day.month, day.day, 12) for one in days.values() for day in one)
@@ -250,10 +251,9 @@ class Expression:
             for offset in offsets
         )
 
-    def _days(self, year: int, month: int) -> tuple[int, ...]:
+    def days(self, year: int, month: int) -> tuple[int, ...]:
+        """Return the days of a month that the two day fields select."""
         return _matching_days(self.month_days, self.week_days, self.both_days, year, month)
-
-    # For people.
 
     def explain(self) -> str:
         """Return the meaning in words."""
@@ -268,24 +268,6 @@ def _matching_days(
     days = [date(year, month, day + 1) for day in range(monthrange(year, month)[1])]
     match = all if both else any
     return tuple(day.day for day in days if match((month_days.match(day), week_days.match(day))))
-
-
-class _Times(Sequence[datetime]):
-    """The instants of one day at which a fixed expression runs, in order, worked out on demand."""
-
-    def __init__(self, expression: Expression, day: date, zone: tzinfo) -> None:
-        self.expression, self.day, self.zone = expression, day, zone
-
-    def __len__(self) -> int:
-        of = self.expression
-        return len(of.hours) * len(of.minutes) * len(of.seconds)
-
-    def __getitem__(self, number: int) -> datetime:  # type: ignore[override]  # no slices
-        of = self.expression
-        number, second = divmod(number, len(of.seconds))
-        hour, minute = divmod(number, len(of.minutes))
-        at = time(of.hours[hour], of.minutes[minute], of.seconds[second])
-        return _shown_first(combined(self.day, at), self.zone)
 
 
 # Time zones.
@@ -375,7 +357,7 @@ def _read(text: str, parts: list[str], days: Days) -> Expression:
         elapsed=parts[1].startswith("*") or parts[2].startswith("*"),
         doubts=(*(doubt for one in given for doubt in one.doubts), *_other_dialects(text.split())),
     )
-    if not any(read.match_day(day) for day in _some_days(read.months)):
+    if not any(read.days(year, month) for year in ALL_CALENDARS for month in read.months):
         raise BadExpression(f"{text!r}: there is no such day in any year")
     return read
 
@@ -432,13 +414,6 @@ def _other_dialects(parts: list[str]) -> Iterator[str]:
         )
 
 
-def _some_days(months: Iterable[int]) -> Iterable[date]:
-    for year in ALL_CALENDARS:
-        for month in months:
-            for day in range(1, monthrange(year, month)[1] + 1):
-                yield date(year, month, day)
-
-
 def _nearest(name: str, names: Iterable[str]) -> str:
     known = list(names)
     found = difflib.get_close_matches(name, known, 1, 0.3)
@@ -454,14 +429,11 @@ class _Reader:
     doubts: tuple[str, ...] = ()
 
     def wrong(self, part: str, why: str) -> BadExpression:
-        """Return the error for a part of the field."""
         shown = f"{part!r} in {self.text!r}" if part != self.text else repr(part)
         return BadExpression(f"{self.field.name} {shown}: {why}")
 
     def values(self, special: Callable[[str], bool] = lambda part: False) -> set[int]:
         """Return the values of the field, without those parts that ``special`` accepts."""
-        if self.text == "*":
-            return {*self._range("*")}
         found: set[int] = set()
         for part in self.text.split(","):
             if not special(part.upper()):
@@ -568,19 +540,20 @@ _MONTHS = (
 _ORDER = ("", "first", "second", "third", "fourth", "fifth")
 
 
-def _listed(words: Sequence[str], word: str = "and") -> str:
-    return words[0] if len(words) == 1 else f"{', '.join(words[:-1])} {word} {words[-1]}"
+def _listed(words: Sequence[str]) -> str:
+    return words[0] if len(words) == 1 else f"{', '.join(words[:-1])} and {words[-1]}"
 
 
-def _values(values: Sequence[int], field: Field, one: str, name: Callable[[int], str] = str) -> str:
+def _values(values: Sequence[int], field: Field) -> str:
+    unit = field.name
     if len(values) == field.most - field.least + 1:
-        return f"every {one}"
+        return f"every {unit}"
     step = values[1] - values[0] if len(values) > 2 else 0
     if step > 1 and all(b - a == step for a, b in pairwise(values)):
-        return f"every {step} {one}s from {name(values[0])} to {name(values[-1])}"
+        return f"every {step} {unit}s from {values[0]} to {values[-1]}"
     if len(values) > 2 and values[-1] - values[0] == len(values) - 1:
-        return f"{one}s {name(values[0])} to {name(values[-1])}"
-    return f"{one}{'s' * (len(values) > 1)} {_listed([name(value) for value in values])}"
+        return f"{unit}s {values[0]} to {values[-1]}"
+    return f"{unit}{'s' * (len(values) > 1)} {_listed([str(value) for value in values])}"
 
 
 def _explained(of: Expression) -> str:
@@ -593,9 +566,9 @@ def _explained(of: Expression) -> str:
         ]
         text = f"at {_listed(times)}"
     else:
-        text = f"{_values(of.minutes, MINUTES, 'minute')} of {_values(of.hours, HOURS, 'hour')}"
+        text = f"{_values(of.minutes, MINUTES)} of {_values(of.hours, HOURS)}"
         if of.seconds != (0,):
-            text = f"{_values(of.seconds, SECONDS, 'second')} of {text}"
+            text = f"{_values(of.seconds, SECONDS)} of {text}"
     days = _explained_days(of)
     if len(of.months) < 12:
         days += f" in {_listed([_MONTHS[month - 1] for month in sorted(of.months)])}"

@@ -14,8 +14,9 @@ from otpy import cron, process
 from otpy._runtime.node import Node
 from otpy._system.dates import datetime
 from otpy.cron import Cron, Slot, SlotLost, SlotRow
+from otpy.cron._claims import Claim, Due, End, State
 from otpy.cron._database import Database, instant, micros
-from otpy.cron._ledger import Claim, Due, End, EntryRow, Ledger, State
+from otpy.cron._ledger import EntryRow, Ledger
 from otpy.cron._machines.slots import Room, Terms
 from otpy.cron._survey import PAGE
 from otpy.cron._urls import open_database
