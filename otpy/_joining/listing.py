@@ -76,8 +76,6 @@ class TableListing:
         # For each unknown public key, the callbacks of the handshakes that wait for a decision.
         self._unknown: dict[str, list[Answer]] = {}
         self.is_starting = True
-        # Other schemas with a table otpy_nodes, which a command names if it finds no node.
-        self._other_schemas: list[str] = []
         self._wanted = threading.Event()  # set to make the thread read the table early
         self._ending = threading.Event()
         self.thread = threading.Thread(target=self._keep_row, name="otpy-listing", daemon=True)
@@ -132,9 +130,7 @@ class TableListing:
         # This deletes nothing, because no row has the key yet. It checks the DELETE privilege, so
         # that a role without it fails when the node starts rather than when it stops.
         patiently(partial(self.table.delete, self.key), self._until)
-        if self.mesh.inspects:
-            self._other_schemas = self.table.other_schemas()
-        else:
+        if not self.mesh.inspects:
             patiently(self.table.close_to_api, self._until)
         minds_strangers = not (self.mesh.hidden or self._is_of_test)
         if minds_strangers:
@@ -364,17 +360,11 @@ class TableListing:
                 f"no connection to {self._named(rows)}. The nodes must also be able to connect to "
                 f"this command at {self._me.place}; OTPY_HOST and OTPY_PORT change that address"
             )
-        if self._other_schemas:
-            return (
-                f"no running node is listed in {self.table.dialer.where}, with OTPY_CLUSTER_NAME="
-                f"{self.table.cluster!r}. There is a table otpy_nodes in the schema "
-                f"{self._other_schemas[0]!r}, which this role does not use. If your nodes use that "
-                "table, connect with their role or their search_path"
-            )
         return (
             f"no running node is listed in {self.table.dialer.where}, with OTPY_CLUSTER_NAME="
-            f'{self.table.cluster!r}. A web application is a node only with node="web". To look at '
-            "nodes that run without OTPY_CLUSTER, unset it"
+            f"{self.table.cluster!r}. In PostgreSQL, connect with the role or the search_path of "
+            'your nodes. A web application is a node only with node="web". To look at nodes that '
+            "run without OTPY_CLUSTER, unset it"
         )
 
     def _problem(self, kind: str) -> Problem:

@@ -61,12 +61,12 @@ def database_of(cluster: object) -> Any:
 
 def kind_of(url: object) -> Kind:
     """Return the kind of database that a URL refers to. Raises ``BadArgument``."""
-    text = address.unquoted(url) if isinstance(url, str) else ""
+    text = address.unquoted(url)
     if is_none(text):
         return "none"
     if isinstance(url, PurePath) or re.match(r"(?i)sqlite(\+\w*)?://", text):
         return "sqlite"
-    if postgres.is_postgres_url(text) or postgres.CONNINFO.match(text):
+    if postgres.is_postgres_url(text):
         return "postgres"
     if mysql.is_mysql_url(text):
         return "mysql"

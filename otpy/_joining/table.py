@@ -24,6 +24,9 @@ from otpy.terms.errors import StoreError, StoreRefused
 LOG = logger("otpy.discovery")
 TIMEOUT = 5.0  # seconds that one request to the database may take
 RETRY_PAUSE = 0.5  # seconds between a starting node's attempts to use the database
+# The error codes of both servers.
+NO_TABLE = (postgres.NO_TABLE, mysql.NO_TABLE)
+NO_RIGHT = (postgres.NO_RIGHT, *mysql.NO_RIGHT)
 
 CREATE: LiteralString = """CREATE TABLE IF NOT EXISTS otpy_nodes (
     public_key CHAR(64) PRIMARY KEY, cluster TEXT NOT NULL, name TEXT NOT NULL,
@@ -124,15 +127,7 @@ class NodeTable(ABC):
     def close_to_api(self) -> None:  # noqa: B027 - only PostgreSQL has such roles
         """Revoke the rights of a public API's roles. Raises ``ExposedTable`` if that fails."""
 
-    def other_schemas(self) -> list[str]:
-        """Return the other schemas that are known to have a table ``otpy_nodes``.
-
-        The list is empty for MySQL, where a schema is a database and the URL selects it.
-        """
-        return []
-
     def close(self) -> None:
-        """Close the connection."""
         self.dialer.close()
 
     def _ask(self, sql: LiteralString, **values: Any) -> list[Any]:
@@ -141,9 +136,9 @@ class NodeTable(ABC):
             try:
                 return self._run(sql, values)
             except StoreError as error:
-                if self._lacks_right(error):
+                if self._code(error) in NO_RIGHT:
                     raise StoreRefused(f"{error}. Its owner can run: {GRANT}") from None
-                if not self._lacks_table(error):
+                if self._code(error) not in NO_TABLE:
                     raise
             if not self.creates:
                 return []
@@ -158,7 +153,7 @@ class NodeTable(ABC):
         try:
             self._run("SELECT 1 FROM otpy_nodes WHERE FALSE", {})
         except StoreError as error:
-            if not self._lacks_table(error):
+            if self._code(error) not in NO_TABLE:
                 raise
             return False
         return True
@@ -170,10 +165,8 @@ class NodeTable(ABC):
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]: ...
 
     @abstractmethod
-    def _lacks_table(self, error: StoreError) -> bool: ...
-
-    @abstractmethod
-    def _lacks_right(self, error: StoreError) -> bool: ...
+    def _code(self, error: StoreError) -> object:
+        """Return the server's code for an error."""
 
 
 class PostgresTable(NodeTable):
@@ -198,13 +191,6 @@ class PostgresTable(NodeTable):
         with without_node(self._state):
             api_roles.close_tables(lambda sql: self._run(sql, {}), "otpy_nodes")
 
-    def other_schemas(self) -> list[str]:
-        try:
-            return creation.other_schemas(self._ask, "otpy_nodes")
-        except StoreError as error:  # a server that hides its catalog can still be used
-            LOG.debug("the other schemas cannot be searched for otpy_nodes: %s", error)
-            return []
-
     def _create(self) -> None:
         creation.create_in_postgres(lambda sql: self._run(sql, {}), self.STATEMENTS, "otpy_nodes")
 
@@ -212,11 +198,8 @@ class PostgresTable(NodeTable):
         results = self.database.ask(self.BEGIN + sql, values, TIMEOUT)
         return results[-1] if results else []
 
-    def _lacks_table(self, error: StoreError) -> bool:
-        return getattr(error.__cause__, "sqlstate", None) == postgres.NO_TABLE
-
-    def _lacks_right(self, error: StoreError) -> bool:
-        return getattr(error.__cause__, "sqlstate", None) == postgres.NO_RIGHT
+    def _code(self, error: StoreError) -> object:
+        return postgres.sqlstate(error)
 
 
 class MySQLTable(NodeTable):
@@ -240,8 +223,5 @@ class MySQLTable(NodeTable):
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
         return self.primary.ask(sql, values, clocks.monotonic() + TIMEOUT)[-1].rows
 
-    def _lacks_table(self, error: StoreError) -> bool:
-        return mysql_driver.code_of(error) == mysql.NO_TABLE
-
-    def _lacks_right(self, error: StoreError) -> bool:
-        return mysql_driver.code_of(error) in mysql.NO_RIGHT
+    def _code(self, error: StoreError) -> object:
+        return mysql_driver.code_of(error)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import PurePath
-from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeGuard
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from otpy._runtime.logger import logger
@@ -24,7 +24,6 @@ from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown_address, text_of, type_name
 
-A = TypeVar("A")
 # Seconds to wait before calling the user's address function again while an earlier call hangs. The
 # wait doubles each time, up to a minute.
 WAITS = Doubling(5.0, 60.0)
@@ -65,9 +64,12 @@ def plain_url(url: Any) -> Any:
     return f"{url.drivername}://{login}{hosts}/{database}?{urlencode(options, quote_via=quote)}"
 
 
-def unquoted(text: str) -> str:
-    """Return a setting without what a file leaves around it: blanks, a byte-order mark, quotes."""
-    text = trimmed(text)
+def unquoted(setting: object) -> str:
+    """Return a setting without what a file leaves around it: blanks, a byte-order mark, quotes.
+
+    The result is empty for anything but a str.
+    """
+    text = trimmed(setting) if isinstance(setting, str) else ""
     return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] in "'\"" else text
 
 
@@ -75,9 +77,7 @@ def sqlite_path(url: object) -> str | None:
     """Return the file that a ``Path`` or a URL of SQLite names, and None for any other value."""
     if isinstance(url, PurePath):
         return os.path.expanduser(url)
-    found = re.match(
-        r"(?is)sqlite(?:\+\w*)?://(/.*)", unquoted(url) if isinstance(url, str) else ""
-    )
+    found = re.match(r"(?is)sqlite(?:\+\w*)?://(/.*)", unquoted(url))
     path = found and unquote(urlsplit(f"sqlite://{found[1]}").path[1:])
     if found and re.search(r"[\t\n\r]", found[1]):  # as from the Windows path "data\test.db"
         text = "the tab or line break in %r is ignored, so the file is %r; write / in paths"
@@ -87,7 +87,7 @@ def sqlite_path(url: object) -> str | None:
 
 def shown_unknown(url: object) -> str:
     """Return an address of no known kind for a message. Any part of it may be a password."""
-    scheme, _, rest = (unquoted(url) if isinstance(url, str) else "").partition("://")
+    scheme, _, rest = unquoted(url).partition("://")
     return shown_address(f"{scheme}://..." if "@" in rest else url)
 
 
@@ -121,7 +121,7 @@ class _Calls(dict[object, _Call]):
 
 
 @dataclass(frozen=True, repr=False)
-class Changing(Generic[A]):
+class Changing[A]:
     """An address that a function gives. ``parse`` raises ``BadArgument`` for a bad one."""
 
     function: Callable[[], object]

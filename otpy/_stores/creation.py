@@ -85,11 +85,6 @@ def create_in_postgres(ask: Ask, statements: str, table: str, *companions: str) 
         ask(statements)
 
 
-def other_schemas(ask: Ask, table: str) -> list[str]:
-    """Return the schemas that have ``table``, but to which the search path does not lead."""
-    return [schema for schema, is_used in _schemas_with(ask, table).items() if not is_used]
-
-
 def check_not_hidden(ask: Ask, table: str) -> None:
     """Raise ``HiddenTable`` if the role would get a second ``table`` by accident."""
     schemas = _schemas_with(ask, table)

@@ -6,7 +6,7 @@ from typing import Literal
 
 from otpy._stores.address import shown_unknown, sqlite_path, unquoted
 from otpy._stores.mysql import is_mysql_url
-from otpy._stores.postgres import CONNINFO, is_postgres_url
+from otpy._stores.postgres import is_postgres_url
 from otpy.terms.errors import BadArgument
 
 Vendor = Literal["sqlite", "postgresql", "mysql"]
@@ -19,11 +19,11 @@ def database_at(url: object, folder: str, argument: str) -> tuple[Vendor, str]:
     Raises ``BadArgument``, which names the ``argument``. A database in memory is refused as well,
     because each connection would get a new one.
     """
-    text = unquoted(url) if isinstance(url, str) else ""
+    text = unquoted(url)
     path = sqlite_path(url)
     if path and not (path.endswith(":memory:") or "mode=memory" in text or "\0" in path):
         return "sqlite", os.path.join(folder, path)
-    if CONNINFO.match(text) or is_postgres_url(text):
+    if is_postgres_url(text):
         return "postgresql", text
     if is_mysql_url(text):
         return "mysql", text
@@ -32,7 +32,7 @@ def database_at(url: object, folder: str, argument: str) -> tuple[Vendor, str]:
 
 def refuse_sqlite(election: str, url: object) -> None:
     """Raise ``BadArgument`` if an election that needs a database server is given a SQLite URL."""
-    text = unquoted(url) if isinstance(url, str) else ""
+    text = unquoted(url)
     if isinstance(url, PurePath) or text.lower().startswith(("sqlite:", "sqlite+")):
         raise BadArgument(
             f"{election}(url={shown_unknown(url)}): this is a database of SQLite; use "

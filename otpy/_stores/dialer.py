@@ -5,7 +5,7 @@ import socket
 from collections.abc import Callable, Sequence
 from functools import partial
 from ssl import SSLContext
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from otpy._stores.address import Changing
 from otpy._stores.owner import own_socket
@@ -28,11 +28,7 @@ class Closable(Protocol):
         """Close it, also if it is closed already."""
 
 
-A = TypeVar("A")
-C = TypeVar("C", bound=Closable)
-
-
-class Dialer(Generic[A, C]):
+class Dialer[A, C: Closable]:
     """A connection to one of several servers, which is kept between requests.
 
     Each address of each host is a server (``route.py``). ``dial(address, until)`` connects to one,
@@ -167,7 +163,6 @@ class Dialer(Generic[A, C]):
             self.close()
 
     def close(self) -> None:
-        """Close the connection."""
         kept, self.connection = self.connection, None
         guard, self._guard = self._guard, None
         if kept is not None:

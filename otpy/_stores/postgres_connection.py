@@ -13,7 +13,7 @@ from base64 import b64encode
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property
-from typing import Any, LiteralString, TypeVar, cast
+from typing import Any, LiteralString, cast
 
 import psycopg
 from psycopg import abc, pq
@@ -40,8 +40,6 @@ from otpy.terms.values import INFINITE
 #
 # Relies on internals of psycopg: a connection's ``lock``. If that attribute changes, requests to
 # PostgreSQL fail. Check with tests/horde/test_own_checks.py.
-
-T = TypeVar("T")
 
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
 LONG_BYTES = 16_384  # from this length on, bytes are sent as base64
@@ -119,21 +117,19 @@ class Connection(psycopg.Connection[Row]):
             raise
 
     def close(self) -> None:
-        """Close the connection."""
         self.guard.close()
         super().close()
 
     @contextmanager
     def pipeline(self) -> Generator[psycopg.Pipeline]:
-        """Do what psycopg's method does, inside ``occupied``."""
         with self.occupied(), super().pipeline() as pipeline:
             yield pipeline
 
-    def wait(self, gen: PQGen[T], *args: Any, **kwargs: Any) -> T:
+    def wait[T](self, gen: PQGen[T], *args: Any, **kwargs: Any) -> T:
         """Do what psycopg's method does, but raise ``TimeoutError`` at ``until``."""
         return super().wait(self._limited(gen), *args, **kwargs)
 
-    def _limited(self, gen: PQGen[T]) -> PQGen[T]:
+    def _limited[T](self, gen: PQGen[T]) -> PQGen[T]:
         try:
             wanted = next(gen)
             while True:

@@ -76,7 +76,6 @@ class Connection:
             raise StoreError("it is a replica, which takes no writes")
 
     def close(self) -> None:
-        """Close the connection."""
         self._driver.disconnect()
 
 
@@ -221,8 +220,8 @@ class Primary(Dialer[RedisUrl, Connection]):
 
     def risks(self, connection: Connection, until: float) -> list[str]:
         """Return the settings with which the server could lose keys in a failover."""
-        info, risks = connection.info, list[str]()
-        has_replicas = self.url.has_sentinels or info.get("connected_slaves", "0") != "0"
+        risks: list[str] = []
+        has_replicas = self.url.has_sentinels or connection.info.get("connected_slaves", "0") != "0"
         if has_replicas and self.setting(connection, "min-replicas-to-write", until) == "0":
             risks.append(
                 "with min-replicas-to-write 0 it goes on taking writes when it is cut off and a "

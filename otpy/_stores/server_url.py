@@ -102,9 +102,8 @@ def merged(options: Iterable[tuple[str, str]]) -> dict[str, str]:
     return found
 
 
-def is_of_tls(name: str) -> bool:
-    """Return whether the option with this name concerns TLS."""
-    return "ssl" in name or "tls" in name
+def is_of_tls(option: str) -> bool:
+    return "ssl" in option or "tls" in option
 
 
 def check_database(name: str) -> None:

@@ -18,7 +18,7 @@ from otpy._stores.address import (
     unquoted,
 )
 from otpy._stores.mysql import is_mysql_url
-from otpy._stores.postgres import CONNINFO, is_postgres_url
+from otpy._stores.postgres import is_postgres_url
 from otpy._stores.redis import is_redis_url
 from otpy._system import clocks
 from otpy._system.dates import datetime
@@ -75,7 +75,7 @@ def _cluster(crontab: Mapping[str, Planned], is_simulated: bool) -> tuple[object
         file = None if is_simulated else _file_of(crontab)
         keep = f'. On a single host, {{"ledger": "{file.url}"}} keeps its file' if file else ""
         raise BadArgument(ON_EVERY_HOST + keep)
-    if CONNINFO.match(url) or is_postgres_url(url) or is_mysql_url(url):
+    if is_postgres_url(url) or is_mysql_url(url):
         return url, unquoted(setting["cluster_name"])
     return None
 
@@ -118,8 +118,9 @@ def _is_outside(ledger: object, schema: object) -> bool:
     """
     if isinstance(ledger, Database):
         return not (isinstance(ledger, MemoryDatabase) or ledger.needs_node)
-    url = unquoted(given) if isinstance(given := plain_url(ledger), str) else ""
-    if is_function(ledger) or CONNINFO.match(url) or is_postgres_url(url):
+    given = plain_url(ledger)
+    url = unquoted(given)
+    if is_function(ledger) or is_postgres_url(url):
         return True
     is_file = sqlite_path(given) is not None
     return schema is None and (is_file or is_mysql_url(url) or is_redis_url(url))
@@ -139,9 +140,9 @@ def _database_at(ledger: object, function: object = None) -> Database:
     """Return the database at a URL. One on a server gets later URLs from ``function``, if any."""
     if path := sqlite_path(ledger):
         return SqliteDatabase(path)
-    url = unquoted(ledger) if isinstance(ledger, str) else ""
+    url = unquoted(ledger)
     scheme, found, rest = url.partition("://")
-    if CONNINFO.match(url) or is_postgres_url(url):
+    if is_postgres_url(url):
         from otpy.cron._postgres import PostgresDatabase
 
         return PostgresDatabase(function or url)
