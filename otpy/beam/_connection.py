@@ -10,7 +10,6 @@ import socket
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from otpy._distribution._machines.interleaving import Entry, SendQueue
@@ -22,7 +21,7 @@ from otpy._runtime.scheduler import has_more_to_run
 from otpy._system.thread_locks import RLock
 from otpy.beam._machines.etf import BadTerm
 from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, PIECES, Assembly, cut
-from otpy.beam._machines.frames import Frames
+from otpy.beam._machines.frames import SIZE, Frames
 from otpy.beam._machines.handshake import FLAGS, PUBLISHED, Peer
 from otpy.beam._machines.link import DEMONITOR, UNLINK, BeamLink, Frame, reason_instead
 from otpy.beam._machines.otp23 import TO_ALIAS, check
@@ -35,13 +34,12 @@ if TYPE_CHECKING:
     from otpy.beam._mesh import Beams
 
 LOG = logger("otpy.beam")
-SIZE: Final = Struct(">I")  # the length that precedes a frame
 TICK: Final = b"\0\0\0\0"  # a frame of no bytes
 READ_SIZE = 64 * 1024  # bytes that are read at once; for more, each read would map new memory
 BATCH_BYTES = 256 * 1024  # bytes of short messages that are written at once
 LARGE_FRAME = 64 * 1024  # bytes of a frame that another thread decodes
 SKIPPED_HEAD = 4096  # bytes of a frame over the limit that are read, to name its sender in the log
-MONITOR_PAUSE = 0.001  # seconds for which a monitor is held back: see rule 3 of ``beam_link``
+MONITOR_PAUSE = 0.001  # seconds for which a monitor is held back: see rule 3 of ``link.py``
 BURST_TIME = 0.0005  # seconds in which signals of one scheduler leave together
 DEMONITOR_DELAY = 0.05  # seconds for which the end of a monitor waits to be sent
 # One message counts as at most this many unsent bytes, so that a single large message cannot cause

@@ -8,7 +8,6 @@ allowed.
 import ipaddress
 import os
 import socket
-from collections.abc import Callable
 
 from otpy.beam._machines import epmd
 from otpy.terms.errors import NodeError, NodeNameTaken
@@ -18,8 +17,6 @@ CONNECTION_TIMEOUT = 5.0  # seconds for each connection
 DEFAULT_PORT = 4369
 MAX_ANSWER_BYTES = 2048  # bytes of an answer
 LOCAL = "127.0.0.1"  # where a node registers
-Address = tuple[str, int]
-Connect = Callable[[Address], socket.socket]
 
 
 class Unreachable(Exception):
@@ -39,21 +36,12 @@ def is_loopback(address: str) -> bool:
     return ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
-def connect(address: Address) -> socket.socket:
-    """Open a TCP connection."""
-    return socket.create_connection(address, CONNECTION_TIMEOUT)
-
-
 class Places:
-    """The addresses of BEAM nodes, and the port at which EPMD gives them.
+    """The addresses of BEAM nodes, and the port at which EPMD gives them."""
 
-    ``connect`` opens all connections; tests replace it.
-    """
-
-    def __init__(self, port: int, plain_tcp: bool, connect: Connect = connect) -> None:
+    def __init__(self, port: int, plain_tcp: bool) -> None:
         self.port = port
         self._plain_tcp = plain_tcp
-        self._connect = connect
 
     def address(self, host: str) -> str:
         """Return an address of a host that may be used. Raises ``Unreachable``."""
@@ -76,7 +64,7 @@ class Places:
         name, _, host = node.partition("@")
         address = self.address(host)
         try:
-            with self._connect((address, self.port)) as sock:
+            with socket.create_connection((address, self.port), CONNECTION_TIMEOUT) as sock:
                 sock.sendall(epmd.question(name))
                 place = epmd.answered(_whole(sock))
         except (OSError, epmd.Malformed) as error:
@@ -86,7 +74,7 @@ class Places:
         if place.otpy:
             raise Unreachable("is a node of otpy, and not in the mesh of this one")
         try:
-            return self._connect((address, place.port))
+            return socket.create_connection((address, place.port), CONNECTION_TIMEOUT)
         except OSError as error:
             raise Unreachable(f"does not accept connections: {error}") from None
 
@@ -97,7 +85,7 @@ class Places:
         """
         name = node.partition("@")[0]
         try:
-            sock = self._connect((LOCAL, self.port))
+            sock = socket.create_connection((LOCAL, self.port), CONNECTION_TIMEOUT)
         except OSError as error:
             raise NodeError(
                 f"no EPMD answers on port {self.port} of this machine ({error}); start a BEAM node "

@@ -312,7 +312,6 @@ class State:
         self.do(self.names.applied(face, result))
 
     def do(self, effects: Effects) -> None:
-        """Carry out effects."""
         for effect in effects:
             match effect:
                 case Apply(claim):

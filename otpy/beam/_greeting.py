@@ -224,13 +224,11 @@ class Greeting:
         connection = self.connection
         if connection is not None:
             if self.beams.is_greeting(connection.name):
-                connection.attempt = (
-                    "none"  # that handshake may succeed, or ``greeted`` dials again
-                )
+                connection.attempt = "none"  # if that handshake fails, ``greeted`` dials again
             elif connection.state == "opening":
-                self.beams.refused(connection.name, why)
+                self.beams.log_refusal(connection.name, why)
                 connection.end("refused")
         elif self.side.peer is not None:
-            self.beams.refused(self.side.peer.name, why)
+            self.beams.log_refusal(self.side.peer.name, why)
         elif self._tls is not None or why in (TLS_HERE, NO_PROTOCOL):
-            self.beams.refused(f"at {self._host}", why)
+            self.beams.log_refusal(f"at {self._host}", why)

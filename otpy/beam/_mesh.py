@@ -3,23 +3,22 @@
 A node's name decides which way a signal takes: a node that the mesh knows is reached by the mesh,
 any other by Erlang's distribution protocol, if EPMD knows it.
 
-| file                                | part                                          |
-|-------------------------------------|-----------------------------------------------|
-| ``beam/_machines/handshake.py``      | the greeting of two nodes                     |
-| ``beam/_machines/link.py``           | signals as control messages, and back         |
-| ``beam/_machines/frames.py``         | control messages as bytes, and back           |
-| ``beam/_epmd.py``            | finding nodes, and being found                |
-| ``beam/_options.py``    | what users choose                             |
-| ``beam/_greeting.py``   | the greeting and encryption of one socket     |
-| ``beam/_connection.py`` | the bytes of one connection                   |
-| ``beam/_tls.py``             | encryption                                    |
-| ``beam/_sockets.py``   | the sockets, which the I/O thread serves      |
-| this file                           | which connections there are                   |
+| file                       | part                                     |
+|----------------------------|------------------------------------------|
+| ``_machines/handshake.py`` | the greeting of two nodes                |
+| ``_machines/link.py``      | signals as control messages, and back    |
+| ``_machines/frames.py``    | control messages as bytes, and back      |
+| ``_epmd.py``               | finding nodes, and being found           |
+| ``_greeting.py``           | the greeting and encryption of a socket  |
+| ``_connection.py``         | the bytes of one connection              |
+| ``_sockets.py``            | the sockets, which the I/O thread serves |
+| this file                  | which connections there are              |
 """
 
 import socket
 from collections.abc import Callable
 from errno import EADDRINUSE
+from functools import partial
 from typing import Any
 
 from otpy._behaviours._published import PublishedFunctions
@@ -138,6 +137,18 @@ class Beams:
         if self._files is not None:
             self._renew_later(self._files)
 
+    def _later_on_pool(self, seconds: float, job: Callable[[], None]) -> None:
+        """Run a job that may block after some seconds, unless the node drains already."""
+
+        def submit() -> None:
+            try:
+                self.node.pool.submit(job)
+            except RuntimeError:  # the system has no more threads
+                self._later_on_pool(seconds, job)
+
+        if not self.closed:
+            self.sockets.later(seconds, submit)
+
     def _renew_later(self, files: Tls) -> None:
         """Read the certificates again after a while, for connections that begin then."""
 
@@ -148,14 +159,7 @@ class Beams:
                 LOG.error("%s keeps its certificates for BEAM nodes: %s", self.node.name, error)
             self.sockets.soon(lambda: self._renew_later(files))
 
-        def begin() -> None:
-            try:
-                self.node.pool.submit(renew)
-            except RuntimeError:  # the system has no more threads
-                self._renew_later(files)
-
-        if not self.closed:
-            self.sockets.later(self.timings.renewal_interval, begin)
+        self._later_on_pool(self.timings.renewal_interval, renew)
 
     def _address(self) -> str:
         """Return the address to listen on, which the node's name has."""
@@ -209,14 +213,7 @@ class Beams:
             else:
                 self.sockets.soon(lambda: self._registered(sock))
 
-        def begin() -> None:
-            try:
-                self.node.pool.submit(register)
-            except RuntimeError:  # the system has no more threads
-                self._register_later()
-
-        if not self.closed:
-            self.sockets.later(REGISTER_AGAIN, begin)
+        self._later_on_pool(REGISTER_AGAIN, register)
 
     def _registered(self, sock: socket.socket) -> None:
         if self.closed:
@@ -228,33 +225,32 @@ class Beams:
 
     def _ticks(self) -> None:
         self.sockets.later(self.tick / TICKS, self._ticks)
-        for connection in list(self.connections.values()):
-            if connection.state == "up":
-                connection.tick()
+        for connection in self._up():
+            connection.tick()
 
     def _check_silence(self) -> None:
         self.sockets.later(self.tick / CHECKS, self._check_silence)
         now = self.node.clock.now()
-        for connection in list(self.connections.values()):
-            if connection.state == "up":
-                connection.check_silence(now, self.tick)
+        for connection in self._up():
+            connection.check_silence(now, self.tick)
 
     # From any thread.
 
+    def _up(self) -> list[BeamConnection]:
+        return [one for one in self.connections.copy().values() if one.state == "up"]
+
     def names(self) -> list[str]:
         """Return the connected BEAM nodes."""
-        return [name for name, found in self.connections.copy().items() if found.state == "up"]
+        return [one.name for one in self._up()]
 
     def visible(self) -> list[str]:
         """Return the connected BEAM nodes that are not hidden."""
-        found = self.connections.copy().items()
-        return [name for name, one in found if one.state == "up" and one.visible]
+        return [one.name for one in self._up() if one.visible]
 
     def silent(self, seconds: float) -> list[frozenset[Pid]]:
         """Return what each BEAM node monitors from which nothing has come for so long."""
         since = self.node.clock.now() - seconds
-        found = self.connections.copy().values()
-        return [one.link.monitored() for one in found if one.state == "up" and one.heard < since]
+        return [one.link.monitored() for one in self._up() if one.heard < since]
 
     def to(self, name: str) -> BeamConnection | None:
         """Return the connection with a node, begun if necessary; None if the node drains."""
@@ -298,7 +294,7 @@ class Beams:
 
     def _not_found(self, connection: BeamConnection, why: str) -> None:
         if connection.state == "opening":
-            self._complain(connection.name, why)
+            self.log_refusal(connection.name, why)
             connection.end("not_found")
 
     def _greet(self, connection: BeamConnection, sock: socket.socket) -> None:
@@ -339,7 +335,7 @@ class Beams:
             why = "has not completed the handshake in time"
             if greeting is not None and greeting.encrypts:
                 why += "; a node without TLS does not answer this one"
-            self._complain(connection.name, why)
+            self.log_refusal(connection.name, why)
             connection.end("no answer")
 
     def _challenge(self) -> int:
@@ -436,11 +432,7 @@ class Beams:
         connection.read(early)
         connection.notify(True)
 
-    def refused(self, name: str, why: str) -> None:
-        """Handle a handshake that has failed."""
-        self._complain(name, why)
-
-    def _complain(self, name: str, why: str) -> None:
+    def log_refusal(self, name: str, why: str) -> None:
         """Log a refusal, once until the node connects."""
         if self._complaints.get(name) != why:
             if len(self._complaints) >= MAX_LOGGED_REFUSALS:
@@ -481,10 +473,10 @@ class MeshWithBeams(Mesh):
     def __init__(self, *args: Any, beam: Beam, **options: Any) -> None:
         super().__init__(*args, **options)
         self.beams = Beams(self, beam)
-        self._route, self._stream = self.route, self.stream
-        self._stream_from_thread = self.stream_from_thread
-        self.route, self.stream = self._route_either, self._stream_either
-        self.stream_from_thread = self._stream_from_thread_either
+        self._route = self.route
+        self.route = self._route_either
+        self.stream = partial(self._stream_either, self.stream)
+        self.stream_from_thread = partial(self._stream_either, self.stream_from_thread)
 
     def _way(self, name: str) -> BeamConnection | None:
         """Return the connection for a signal to a node; None if the mesh leads there."""
@@ -515,17 +507,11 @@ class MeshWithBeams(Mesh):
         else:
             connection.send(signal)
 
-    def _stream_either(self, sender: Pid, dest: Pid | At, cast: bool, body: Any) -> None:
-        if self._way(dest.node) is None and self.knows(dest.node):
-            self._stream(sender, dest, cast, body)
-        else:
-            self._route_either(dest.node, (CastSignal if cast else Message)(sender, dest, body))
-
-    def _stream_from_thread_either(
-        self, sender: Pid, dest: Pid | At, cast: bool, body: Any
+    def _stream_either(
+        self, by_mesh: Callable[..., None], sender: Pid, dest: Pid | At, cast: bool, body: Any
     ) -> None:
         if self._way(dest.node) is None and self.knows(dest.node):
-            self._stream_from_thread(sender, dest, cast, body)
+            by_mesh(sender, dest, cast, body)
         else:
             self._route_either(dest.node, (CastSignal if cast else Message)(sender, dest, body))
 

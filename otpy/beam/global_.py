@@ -167,11 +167,7 @@ def _request(place: str, what: str, lock: LockId) -> str:
 def _key_of(name: Any) -> Name:
     """Return a name as it would come back from a BEAM node."""
     beams_of(current().node).beams.codec.encode(name, "name")  # may be an atom too many
-    term = decode(encode(name, "name"))
-    try:
-        return Name(term)
-    except TypeError:
-        raise BadArgument(f"name {shown(name):.80}; expected a value that has a hash") from None
+    return Name.of(name, "name")
 
 
 def _connected() -> list[str]:

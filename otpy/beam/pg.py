@@ -42,15 +42,13 @@ from typing import Any
 from otpy import gen_server, pg
 from otpy._behaviours.child_spec import ChildSpec
 from otpy._runtime._current import check_may_wait, current
-from otpy.beam._machines.etf import decode, encode
 from otpy.beam._machines.pg import GroupName
 from otpy.beam._pg_server import PREFIX, BeamServer, beams_of
 from otpy.pg._server import Join, Leave, Scope, Scopes, begin_monitor, local_groups
-from otpy.terms.errors import BadArgument, CallExit
+from otpy.terms.errors import CallExit
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC
-from otpy.terms.texts import shown
 
 DEFAULT = "pg"
 
@@ -81,7 +79,7 @@ def join(group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: str = DE
     scope does not run here; in a coroutine ``WouldBlockLoop``.
     """
     check_may_wait("beam.pg.join")
-    key = _key(group)
+    key = GroupName.of(group, "group")
     beams_of(current().node).beams.codec.encode(key.value, "group")  # may be an atom too many
     request: Any = Join(key, pg._checked_members("join", pids))
     gen_server.call(PREFIX + local_key(scope), request, timeout=None)
@@ -93,7 +91,7 @@ def leave(group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: str = D
     Returns False if none of them was a member (OTP: ``not_joined``). Raises as ``join``.
     """
     check_may_wait("beam.pg.leave")
-    request: Any = Leave(_key(group), pg._checked_members("leave", pids))
+    request: Any = Leave(GroupName.of(group, "group"), pg._checked_members("leave", pids))
     left: bool = gen_server.call(PREFIX + local_key(scope), request, timeout=None)
     return left
 
@@ -104,7 +102,7 @@ def get_members(group: Any, *, scope: str = DEFAULT) -> list[Pid]:
     This only reads a table of this node, so it never waits. The list is empty if the group has no
     members or the scope does not run here.
     """
-    node, key = current().node, _key(group)
+    node, key = current().node, GroupName.of(group, "group")
     return node.own(Scopes).members(node, PREFIX + local_key(scope), key)
 
 
@@ -135,7 +133,7 @@ def monitor(group: Any, *, scope: str = DEFAULT) -> tuple[Ref, list[Pid]]:
     Until ``demonitor`` the current process receives ``GroupJoin(ref, group, pids)`` and
     ``GroupLeave(ref, group, pids)``. This never waits. Raises as ``join``.
     """
-    key, found = _key(group), _running("monitor", scope)
+    key, found = GroupName.of(group, "group"), _running("monitor", scope)
     return begin_monitor(found, partial(found.groups.monitor, key))
 
 
@@ -153,15 +151,6 @@ def monitor_scope(*, scope: str = DEFAULT) -> tuple[Ref, list[tuple[Any, list[Pi
 def demonitor(ref: Ref, *, scope: str = DEFAULT) -> bool:
     """Remove a monitor, and return whether it existed: ``pg:demonitor/1,2``."""
     return pg.demonitor(ref, scope=PREFIX + local_key(scope))
-
-
-def _key(group: Any) -> GroupName:
-    """Return the name of a group as it would come back from a BEAM node."""
-    term = decode(encode(group, "group"))
-    try:
-        return GroupName(term)
-    except TypeError:
-        raise BadArgument(f"group {shown(group):.80}; expected a value that has a hash") from None
 
 
 def _running(what: str, scope: str) -> Scope:

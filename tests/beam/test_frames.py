@@ -68,7 +68,8 @@ def test_an_empty_control_message_is_a_term():
     assert Frames(codec(), False).unpack(b"p\x83h\x00") == ((), None)
 
 
-def test_a_frame_over_the_limit_cannot_be_sent():
+def test_a_frame_over_the_limit_cannot_be_sent(monkeypatch):
+    monkeypatch.setattr("otpy.beam._machines.frames.LARGEST_FRAME", 100)
     assert LARGEST_FRAME > 100
     with pytest.raises(NotSendable, match="at most 100"):
-        Frames(codec(), largest=100).pack([((2, Atom(""), Pid(0, "ex@h", 9, 1)), "x" * 100)])
+        Frames(codec()).pack([((2, Atom(""), Pid(0, "ex@h", 9, 1)), "x" * 100)])

@@ -36,7 +36,7 @@ from otpy.terms.values import type_of
 
 MAX_DEPTH = 256  # levels of nested containers
 MAX_SHARED = 4_096  # incoming atoms that are kept for reuse; the others are garbage-collected
-MAX_REMEMBERED = 1_024  # pids and references
+MAX_REMEMBERED = 1_024  # entries of a cache of pids, references or control messages
 MAX_BITS = 4_194_240  # bits of an integer that is sent; since OTP 26 more end the connection
 MAX_SENT = 10_000  # different atoms that a node sends in its life, without ``_OF_PROTOCOLS``
 
@@ -219,8 +219,7 @@ class Codec:
         i += 1
         if tag == SMALL_ATOM_UTF8:
             end = i + 1 + b[i]
-            raw = b[i + 1 : end]
-            return self._shared.get(raw) or self._atom(_whole(b, end, raw)), end
+            return self._shared.get(b[i + 1 : end]) or self._atom(_within(b, i + 1, end)), end
         if tag == SMALL_INTEGER:
             return b[i], i + 1
         if tag == SMALL_TUPLE:
@@ -395,7 +394,7 @@ class Codec:
             return Pid(0, str(node), creation, high << 32 | low), i + 12
         number = before + (high << ID_BITS | low) if made.started else high << 32 | low
         pid = Pid(made.started, made.node, made.bits, number)
-        _remember(self._read, b[start : i + 12], pid)
+        remember(self._read, b[start : i + 12], pid)
         return pid, i + 12
 
     def _reference(self, b: bytes, i: int) -> tuple[Ref, int]:
@@ -420,9 +419,9 @@ class Codec:
             ref = Ref(first, str(node), creation, three << 32 | two, five << 32 | four)
         if made is not None:
             raw = b[start:i]
-            _remember(self._read, raw, ref)
+            remember(self._read, raw, ref)
             if not made.started:  # the answer to a BEAM's call will contain this reference
-                _remember(self._written, ref, b"Z" + raw)
+                remember(self._written, ref, b"Z" + raw)
         return ref, i
 
     def _made(self, node: str, creation: int) -> tuple[Creation | None, int]:
@@ -675,7 +674,7 @@ class Codec:
         else:
             self._put_reference(out, value)  # type: ignore[arg-type]  # a Ref
         term = bytes(out)
-        _remember(self._written, value, term)
+        remember(self._written, value, term)
         return term
 
     def _put_pid(self, out: bytearray, pid: Pid) -> None:
@@ -713,7 +712,7 @@ class Codec:
             words = (first, number & _LOW, number >> 32, owner & _LOW, owner >> 32)
             out += _WORDS[count].pack(creation, *words[:count])
         if own:  # the answer to this node's call will contain this reference
-            _remember(self._read, bytes(out[1:]), ref)
+            remember(self._read, bytes(out[1:]), ref)
 
 
 def _float_of_text(text: bytes) -> float:
@@ -727,7 +726,7 @@ def _float_of_text(text: bytes) -> float:
     return number
 
 
-def _remember(table: dict[Any, Any], key: Any, value: Any) -> None:
+def remember(table: dict[Any, Any], key: Any, value: Any) -> None:
     """Add an entry to a table of limited size, which is emptied when it is full."""
     if len(table) >= MAX_REMEMBERED:
         table.clear()
@@ -776,13 +775,6 @@ def _text(b: bytes, i: int) -> tuple[bytes, int]:
     if tag in (SMALL_ATOM_LATIN1, ATOM_LATIN1):
         raw = raw.decode("latin-1").encode()
     return raw, start + size
-
-
-def _whole(b: bytes, end: int, part: bytes) -> bytes:
-    """Return ``part``, which should end at ``end``. Raises ``BadTerm`` if it is cut short."""
-    if end > len(b):
-        raise BadTerm("the term is cut short")
-    return part
 
 
 def _within(b: bytes, start: int, end: int) -> bytes:

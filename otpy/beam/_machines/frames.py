@@ -1,7 +1,7 @@
 """The frames of Erlang's distribution as bytes.
 
 A frame is a control message and, behind some of them, a message. How it begins depends on whether
-the other node knows fragments, see ``beam_fragments``.
+the other node knows fragments, see ``fragments.py``.
 
 Most control messages differ from an earlier one by a reference at their end, or not at all, for
 example those of the calls between two processes. So the parts that stay the same are remembered.
@@ -11,7 +11,7 @@ The requests of such calls differ by the same reference and by what follows it.
 from struct import Struct
 from typing import Any, Final
 
-from otpy.beam._machines.etf import BadTerm, Codec, ImproperList, Output
+from otpy.beam._machines.etf import BadTerm, Codec, ImproperList, Output, remember
 from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER
 from otpy.beam._machines.link import (
     ALIAS,
@@ -33,7 +33,6 @@ PASS_THROUGH: Final = b"p" + VERSION  # begins such a frame
 SIZE: Final = Struct(">I")  # the length that precedes a frame
 NO_SIZE: Final = bytes(SIZE.size)
 LARGEST_FRAME = 1 << 30  # bytes of a frame that can be sent
-MAX_CACHED_CONTROLS = 1_024  # control messages that are remembered
 LONGEST_REMEMBERED = 1_024  # bytes of a control message that is remembered
 MAX_TRIED_LENGTHS = 4  # lengths of control messages that are tried
 # The terms of ``{'$gen_call', {pid, [alias | ref]}, request}`` before its parts that change, and of
@@ -47,11 +46,10 @@ _ALIKE: Final = ((SEND,), (REG_SEND,), (MONITOR,), (DEMONITOR,), (ALIAS_SEND,))
 class Frames:
     """Packs and unpacks the frames of one connection, on any thread."""
 
-    def __init__(self, codec: Codec, fragments: bool = True, largest: int = LARGEST_FRAME) -> None:
+    def __init__(self, codec: Codec, fragments: bool = True) -> None:
         self.release = 0  # the OTP release of the other node, once it is known
         self._codec = codec
         self._fragments = fragments  # true if the other node knows them
-        self._largest = largest  # bytes of a frame that can be sent
         self._start = HEADER if fragments else PASS_THROUGH
         self._message = codec.term_at if fragments else codec.decode_at
         self._ends: tuple[int, ...] = ()  # where control messages have ended
@@ -81,8 +79,8 @@ class Frames:
                     body = body.value
                 self._codec.append(out, body)
             size = len(out) - place - len(NO_SIZE)
-            if size > self._largest:
-                raise NotSendable("message", f"{size} bytes; at most {self._largest} can be sent")
+            if size > LARGEST_FRAME:
+                raise NotSendable("message", f"{size} bytes; at most {LARGEST_FRAME} can be sent")
             SIZE.pack_into(out, place, size)
         # A copy of a long frame would take too long.
         return bytes(out) if len(out) <= FRAGMENT_BYTES else out
@@ -114,7 +112,7 @@ class Frames:
             term = self._codec.encode(control)[1:]
             if same is not control:
                 term = term.removesuffix(self._codec.identifier(last))
-            _remember(self._packed, same, term)
+            remember(self._packed, same, term)
         return term if same is control else term + self._codec.identifier(last)
 
     def unpack(self, data: bytes) -> tuple[Any, Any]:
@@ -157,12 +155,12 @@ class Frames:
             return control, end
         last: Any = control[-1]
         if type(last) is not Ref:
-            _remember(self._whole, data[start:end], control)
+            remember(self._whole, data[start:end], control)
             if end not in self._ends:
                 self._ends = (end, *self._ends)[:MAX_TRIED_LENGTHS]
         elif end == len(data) and data.endswith(self._codec.identifier(last)):
             self._tail = len(self._codec.identifier(last))
-            _remember(self._heads, data[start : end - self._tail], control[:-1])
+            remember(self._heads, data[start : end - self._tail], control[:-1])
         return control, end
 
     def _body(self, data: bytes, start: int) -> Any:
@@ -181,13 +179,7 @@ class Frames:
             case (_, (Pid() as caller, _), _) if opening == (
                 CALL_START + self._codec.identifier(caller) + TAG_START
             ):
-                _remember(self._callers, opening, caller)
+                remember(self._callers, opening, caller)
             case _:
                 pass
         return body
-
-
-def _remember(table: dict[Any, Any], key: Any, value: Any) -> None:
-    if len(table) >= MAX_CACHED_CONTROLS:
-        table.clear()
-    table[key] = value

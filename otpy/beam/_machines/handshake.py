@@ -104,7 +104,7 @@ class Peer:
 
     @property
     def is_otp_23(self) -> bool:
-        """True if the node knows neither long identifiers nor aliases; see ``beam_otp23``."""
+        """True if the node knows neither long identifiers nor aliases; see ``otp23.py``."""
         return not self.flags & V4_NC
 
     @property
@@ -205,40 +205,47 @@ CLOSED = "has closed the connection during the handshake"
 MALFORMED = Step((), Refused("does not speak version 6 of the distribution protocol"))
 
 
-class Dialing:
+class Side:
+    """One side of a handshake."""
+
+    def __init__(self, here: Here, challenge: int, standing: Ask) -> None:
+        self._here = here
+        self._challenge = challenge
+        self._standing = standing
+        self.peer: Peer | None = None  # what the other node claims to be, without proof
+
+    def _expect(self, tag: bytes, handler: Callable[[bytes], Step]) -> None:
+        """Note the tag of the message that comes next, and the method that handles it."""
+        self._next = tag
+        self._handler = handler
+
+    def take(self, message: bytes) -> Step:
+        try:
+            return self._handler(message) if message[:1] == self._next else MALFORMED
+        except StructError:
+            return MALFORMED
+
+    def closed(self) -> str:
+        """Return why the other node has closed the connection."""
+        return "has another cookie" if self._next == b"a" else CLOSED
+
+
+class Dialing(Side):
     """The side that has opened the connection, to the node ``peer``."""
 
     def __init__(self, here: Here, peer: str, challenge: int, standing: Ask) -> None:
-        self._here = here
+        super().__init__(here, challenge, standing)
         self._name = peer
-        self._standing = standing
-        self._challenge = challenge
-        self.peer: Peer | None = None  # what the other node claims to be, without proof
-        self._next = b"s"  # the tag of the message that comes next
+        self._expect(b"s", self._on_status)
 
     def begin(self) -> bytes:
         """Return the first message."""
         name = self._here.name.encode()
         return HELLO.pack(b"N", self._here.flags, self._here.creation, len(name)) + name
 
-    def take(self, message: bytes) -> Step:
-        """Take a message."""
-        if message[:1] != self._next:
-            return MALFORMED
-        try:
-            match self._next:
-                case b"s":
-                    return self._on_status(message[1:])
-                case b"N":
-                    return self._on_challenge(message)
-                case _:
-                    return self._on_ack(message)
-        except StructError:
-            return MALFORMED
-
-    def _on_status(self, word: bytes) -> Step:
-        self._next = b"N"
-        match word:
+    def _on_status(self, message: bytes) -> Step:
+        self._expect(b"N", self._on_challenge)
+        match message[1:]:
             case b"ok" | b"ok_simultaneous":
                 return Step()
             case b"alive" if self._standing(self._name) == "connected":
@@ -259,13 +266,10 @@ class Dialing:
             return Step((), peer)
         if peer.name != self._name:
             return Step((), Refused(f"is called {peer.name}"))
-        self.peer, self._next = peer, b"a"
+        self.peer = peer
+        self._expect(b"a", self._on_ack)
         proof = digest(self._here.cookie, challenge)
         return Step((REPLY.pack(b"r", self._challenge, proof),))
-
-    def closed(self) -> str:
-        """Return why the other node has closed the connection."""
-        return "has another cookie" if self._next == b"a" else CLOSED
 
     def _on_ack(self, message: bytes) -> Step:
         _, proof = ACK.unpack(message)
@@ -274,30 +278,12 @@ class Dialing:
         return Step((), Accepted(self.peer))
 
 
-class Answering:
+class Answering(Side):
     """The side that another node has dialed."""
 
     def __init__(self, here: Here, challenge: int, standing: Ask) -> None:
-        self._here = here
-        self._challenge = challenge
-        self._standing = standing
-        self._next = b"N"  # the tag of the message that comes next
-        self.peer: Peer | None = None  # what the other node claims to be, without proof
-
-    def take(self, message: bytes) -> Step:
-        """Take a message."""
-        if message[:1] != self._next:
-            return MALFORMED
-        try:
-            match self._next:
-                case b"N":
-                    return self._on_hello(message)
-                case b"s":
-                    return self._on_claim(message)
-                case _:
-                    return self._on_reply(message)
-        except StructError:
-            return MALFORMED
+        super().__init__(here, challenge, standing)
+        self._expect(b"N", self._on_hello)
 
     def _on_hello(self, message: bytes) -> Step:
         _, flags, creation, length = HELLO.unpack_from(message)
@@ -317,7 +303,7 @@ class Answering:
         if answer == "nok":
             return Step((status_frame,), Yielded())
         if answer == "alive":
-            self._next = b"s"
+            self._expect(b"s", self._on_claim)
             return Step((status_frame,))
         return Step((status_frame, self._asked()))
 
@@ -339,14 +325,10 @@ class Answering:
         return Step((self._asked(),))
 
     def _asked(self, more: int = 0) -> bytes:
-        self._next = b"r"
+        self._expect(b"r", self._on_reply)
         here, name = self._here, self._here.name.encode()
         flags = here.flags | more
         return CHALLENGE.pack(b"N", flags, self._challenge, here.creation, len(name)) + name
-
-    def closed(self) -> str:
-        """Return why the other node has closed the connection."""
-        return CLOSED
 
     def _on_reply(self, message: bytes) -> Step:
         _, challenge, proof = REPLY.unpack(message)

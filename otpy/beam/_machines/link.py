@@ -62,13 +62,8 @@ LINK, SEND, EXIT, UNLINK, REG_SEND, EXIT2 = 1, 2, 3, 4, 6, 8
 SEND_TT, EXIT_TT, REG_SEND_TT, EXIT2_TT = 12, 13, 16, 18
 MONITOR, DEMONITOR, MONITOR_EXIT = 19, 20, 21
 SEND_SENDER, SEND_SENDER_TT = 22, 23
-PAYLOAD_EXIT, PAYLOAD_EXIT_TT, PAYLOAD_EXIT2, PAYLOAD_EXIT2_TT, PAYLOAD_MONITOR_EXIT = (
-    24,
-    25,
-    26,
-    27,
-    28,
-)
+PAYLOAD_EXIT, PAYLOAD_EXIT_TT, PAYLOAD_EXIT2, PAYLOAD_EXIT2_TT = 24, 25, 26, 27
+PAYLOAD_MONITOR_EXIT = 28
 SPAWN_REQUEST, SPAWN_REQUEST_TT = 29, 30
 ALIAS_SEND, ALIAS_SEND_TT = 33, 34
 UNLINK_ID, UNLINK_ID_ACK = 35, 36
@@ -103,25 +98,13 @@ class Answer(msgspec.Struct):
     value: Any
 
 
-class PendingCall:
-    """A call of this node to a BEAM."""
+class PendingCall(msgspec.Struct):
+    """A call of this node to a BEAM. The outcome of a called function carries ``token``."""
 
-    __slots__ = ("caller", "dest", "kind")
-
-    def __init__(self, caller: Pid, dest: Pid | At, kind: str) -> None:
-        self.caller = caller
-        self.dest = dest
-        self.kind = kind
-
-
-class Running(PendingCall):
-    """A function of a BEAM that this node calls. Its outcome carries ``token``."""
-
-    __slots__ = ("token",)
-
-    def __init__(self, caller: Pid, dest: At, token: Ref) -> None:
-        super().__init__(caller, dest, "function")
-        self.token = token
+    caller: Pid
+    dest: Pid | At
+    kind: str
+    token: Ref | None = None
 
 
 # What a request for a process would run: the body, its arguments and the kind of process.
@@ -282,7 +265,7 @@ class BeamLink:
         match signal.args:
             case (_, (Ref() as token, ExternalFun(module, function), args)):
                 rex = At("rex", self.peer)
-                self.calls[ref] = Running(sender, rex, token)
+                self.calls[ref] = PendingCall(sender, rex, "function", token)
                 from_ = (sender, ImproperList((ALIAS,), ref))
                 request = (Atom("call"), module, function, [*args], Atom("user"))
                 asked = message(sender, rex, (CALL, from_, request))
@@ -370,7 +353,7 @@ class BeamLink:
         reason = reason_in(rest[0] if rest else body)
         ended = dead if type(dead) is Pid else None
         asked = self.calls.pop(ref, None)
-        if type(asked) is Running:
+        if asked is not None and asked.token is not None:
             return [SpawnedSignal(dest, ref, None, reason)], []
         if asked is not None:
             return [ReplySignal(dest, ref, False, reason, ended)], []
@@ -468,7 +451,7 @@ class BeamLink:
             return [], []  # the server ends now, and the monitor gives the reason
         del self.calls[ref]
         over = ((DEMONITOR, caller, whom(asked.dest), ref),)
-        if isinstance(asked, Running):
+        if asked.token is not None:
             return [SpawnedSignal(caller, ref, None, (asked.token, *outcome(value)))], [over]
         ok = True
         if asked.kind != "call":
@@ -544,11 +527,8 @@ def _of_net_kernel(body: Any) -> list[Frame]:
     """Answer a call of ``net_kernel``; "is_auth" comes from ``Node.ping``."""
     match body:
         case (Atom(), (Pid() as caller, tag), request):
-            match request:
-                case ("is_auth", _):
-                    value: Any = Atom("yes")
-                case _:
-                    value = (Atom("error"), Atom("notsup"))
+            is_ping = is_tuple(request) and len(request) == 2 and request[0] == "is_auth"
+            value = Atom("yes") if is_ping else (Atom("error"), Atom("notsup"))
             if type(tag) is ImproperList and type(tag.tail) is Ref:
                 return [((ALIAS_SEND, UNUSED, tag.tail), (tag, value))]
             return [((SEND, UNUSED, caller), (tag, value))]

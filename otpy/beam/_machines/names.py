@@ -49,19 +49,16 @@ class ToGlobal(msgspec.Struct, frozen=True):
     term: tuple[Any, ...]
 
 
-class Claim:
+class Claim(msgspec.Struct, eq=False):
     """The wish of a process to have a name."""
 
-    __slots__ = ("doubts", "elector", "face", "held", "holder", "name", "new")
-
-    def __init__(self, name: Name, holder: Pid, elector: Pid | None) -> None:
-        self.name = name
-        self.holder = holder
-        self.elector = elector  # see rule 4
-        self.new = True  # until the name was held for the first time
-        self.face: Pid | None = None
-        self.held = False  # true while the face has the name
-        self.doubts = 0
+    name: Name
+    holder: Pid
+    elector: Pid | None  # see rule 4
+    new: bool = True  # until the name was held for the first time
+    face: Pid | None = None
+    held: bool = False  # true while the face has the name
+    doubts: int = 0
 
 
 class Apply(msgspec.Struct, frozen=True):

@@ -11,11 +11,11 @@ The table and the rules are those of ``pg.py``. Erlang's ``pg`` differs in four 
 4. The pid of a restarted ``pg`` may sort before that of its predecessor.
 """
 
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import msgspec
 
-from otpy.beam._machines.etf import exact
+from otpy.beam._machines.etf import decode, encode, exact
 from otpy.pg._machine import (
     Discovery,
     Effects,
@@ -32,7 +32,9 @@ from otpy.pg._machine import (
     Watch,
 )
 from otpy.terms.atom import Atom
+from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_tuple
 
 CAST: Final = Atom("$gen_cast")
@@ -47,6 +49,16 @@ class GroupName:
     def __init__(self, value: Any) -> None:
         self.value = value
         self.exact = exact(value)
+
+    @classmethod
+    def of(cls, value: Any, what: str) -> Self:
+        """Return a user's name as it would come back from a BEAM node. ``what`` is for errors."""
+        term = decode(encode(value, what))
+        try:
+            return cls(term)
+        except TypeError:
+            text = f"{what} {shown(value):.80}; expected a value that has a hash"
+            raise BadArgument(text) from None
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, GroupName) and self.exact == other.exact

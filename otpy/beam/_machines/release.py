@@ -6,17 +6,9 @@ the handshake, and nothing else is read before its answer.
 
 from typing import Any, Final
 
+from otpy.beam._machines import link
 from otpy.beam._machines.etf import ImproperList
-from otpy.beam._machines.link import (
-    ALIAS,
-    CALL,
-    DEMONITOR,
-    MONITOR,
-    MONITOR_EXIT,
-    PAYLOAD_MONITOR_EXIT,
-    Frame,
-    message,
-)
+from otpy.beam._machines.link import ALIAS, CALL, DEMONITOR, MONITOR, Frame, message
 from otpy.terms.atom import Atom
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
@@ -47,10 +39,7 @@ class Question:
     def answered(self, control: Any, body: Any) -> int | None:
         """Return the release that a frame reports; None if the frame is about something else."""
         match control, body:
-            case (int() as kind, _, _, Ref() as ref, *_), _ if kind in (
-                MONITOR_EXIT,
-                PAYLOAD_MONITOR_EXIT,
-            ):
+            case (link.MONITOR_EXIT | link.PAYLOAD_MONITOR_EXIT, _, _, Ref() as ref, *_), _:
                 return NEWEST_RELEASE if ref == self._ref else None
             case _, (ImproperList(_, Ref() as ref) | (Ref() as ref), value) if ref == self._ref:
                 return _number(value)
