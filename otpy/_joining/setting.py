@@ -66,7 +66,7 @@ def kind_of(url: object) -> Kind:
         return "none"
     if isinstance(url, PurePath) or re.match(r"(?i)sqlite(\+\w*)?://", text):
         return "sqlite"
-    if postgres.is_postgres_url(text):
+    if postgres.is_postgres_address(text):
         return "postgres"
     if mysql.is_mysql_url(text):
         return "mysql"

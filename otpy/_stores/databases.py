@@ -6,7 +6,7 @@ from typing import Literal
 
 from otpy._stores.address import shown_unknown, sqlite_path, unquoted
 from otpy._stores.mysql import is_mysql_url
-from otpy._stores.postgres import is_postgres_url
+from otpy._stores.postgres import is_postgres_address
 from otpy.terms.errors import BadArgument
 
 Vendor = Literal["sqlite", "postgresql", "mysql"]
@@ -23,7 +23,7 @@ def database_at(url: object, folder: str, argument: str) -> tuple[Vendor, str]:
     path = sqlite_path(url)
     if path and not (path.endswith(":memory:") or "mode=memory" in text or "\0" in path):
         return "sqlite", os.path.join(folder, path)
-    if is_postgres_url(text):
+    if is_postgres_address(text):
         return "postgresql", text
     if is_mysql_url(text):
         return "mysql", text

@@ -31,8 +31,12 @@ NO_PRIMARY = "the session is read-only, so the server may be a standby"
 
 
 def is_postgres_url(text: str) -> bool:
-    """Return whether a string is a URL or a connection string of PostgreSQL."""
-    return bool(re.match(SCHEME, trimmed(text)) or CONNINFO.match(text))
+    """Return whether a string is a URL of PostgreSQL, in any of the forms that otpy takes."""
+    return re.match(SCHEME, trimmed(text)) is not None
+
+
+def is_postgres_address(text: str) -> bool:
+    return is_postgres_url(text) or CONNINFO.match(text) is not None
 
 
 def quoted(identifier: str) -> str:

@@ -730,11 +730,23 @@ class Turn:
 
 
 def _slot_row(row: Row) -> SlotRow:
-    name, slot, at, state, attempt, holder, *times, reason = row
-    at, until, started, finished = (None if one is None else instant(one) for one in (at, *times))
-    state = "waiting" if state == "new" else state
-    return SlotRow(name, slot, at, state, attempt, holder, until, started, finished, reason)
+    return SlotRow(
+        name=row[0],
+        slot=row[1],
+        at=_time(row[2]),
+        state="waiting" if row[3] == "new" else row[3],
+        attempt=row[4],
+        holder=row[5],
+        claimed_until=_time(row[6]),
+        started=_time(row[7]),
+        finished=_time(row[8]),
+        reason=row[9],
+    )
 
 
 def _recency(row: SlotRow) -> tuple[bool, datetime, str]:
     return row.finished is None, row.started or row.finished or EPOCH, row.slot
+
+
+def _time(number: int | None) -> datetime | None:
+    return None if number is None else instant(number)

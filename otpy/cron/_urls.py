@@ -18,7 +18,7 @@ from otpy._stores.address import (
     unquoted,
 )
 from otpy._stores.mysql import is_mysql_url
-from otpy._stores.postgres import is_postgres_url
+from otpy._stores.postgres import is_postgres_address
 from otpy._stores.redis import is_redis_url
 from otpy._system import clocks
 from otpy._system.dates import datetime
@@ -75,7 +75,7 @@ def _cluster(crontab: Mapping[str, Planned], is_simulated: bool) -> tuple[object
         file = None if is_simulated else _file_of(crontab)
         keep = f'. On a single host, {{"ledger": "{file.url}"}} keeps its file' if file else ""
         raise BadArgument(ON_EVERY_HOST + keep)
-    if is_postgres_url(url) or is_mysql_url(url):
+    if is_postgres_address(url) or is_mysql_url(url):
         return url, unquoted(setting["cluster_name"])
     return None
 
@@ -120,7 +120,7 @@ def _is_outside(ledger: object, schema: object) -> bool:
         return not (isinstance(ledger, MemoryDatabase) or ledger.needs_node)
     given = plain_url(ledger)
     url = unquoted(given)
-    if is_function(ledger) or is_postgres_url(url):
+    if is_function(ledger) or is_postgres_address(url):
         return True
     is_file = sqlite_path(given) is not None
     return schema is None and (is_file or is_mysql_url(url) or is_redis_url(url))
@@ -142,7 +142,7 @@ def _database_at(ledger: object, function: object = None) -> Database:
         return SqliteDatabase(path)
     url = unquoted(ledger)
     scheme, found, rest = url.partition("://")
-    if is_postgres_url(url):
+    if is_postgres_address(url):
         from otpy.cron._postgres import PostgresDatabase
 
         return PostgresDatabase(function or url)
