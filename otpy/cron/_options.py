@@ -1,8 +1,6 @@
 """The options of ``Cron``, and their checks."""
 
-import re
-from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from datetime import UTC
 from difflib import get_close_matches
 from itertools import product
@@ -71,25 +69,24 @@ def _check_queues(listed: Collection[str], used: set[str]) -> None:
     An unused limit alone is no mistake, because several crontabs may share the option.
     """
     for name, queue in product(set(listed) - used, used.difference(listed)):
-        if _is_misspelling(str(name).lower(), queue.lower()):
+        if str(name).lower() in _typos(queue) or queue.lower() in _typos(str(name)):
             raise BadArgument(
                 f"queues= lists {shown(name)}, which no job uses, but not the queue {queue!r}. "
                 f"Correct the spelling, or list {queue!r} too"
             )
 
 
-def _is_misspelling(one: str, other: str) -> bool:
-    """Return whether two names differ only by swapped letters, or by one missing character.
+def _typos(name: str) -> Iterator[str]:
+    """Yield a name in lower case, and with one letter left out or two letters swapped.
 
-    A replaced letter or another number does not count, as in "shard-a" and "shard-b".
+    Other changes may give the name of another queue, as in "shard-a" and "shard-b".
     """
-    difference = (Counter(one) - Counter(other)) + (Counter(other) - Counter(one))
-    has_same_numbers = re.findall(r"\d+", one) == re.findall(r"\d+", other)
-    return (
-        has_same_numbers
-        and difference.total() <= 1
-        and bool(get_close_matches(one, [other], 1, 0.75))
-    )
+    name = name.lower()
+    yield name
+    for at, letter in enumerate(name):
+        if letter.isalpha():
+            yield name[:at] + name[at + 1 :]
+            yield name[:at] + name[at + 1 : at + 2] + letter + name[at + 2 :]
 
 
 def check_options(arg: object) -> CronOptions:

@@ -388,7 +388,7 @@ def test_an_entry_runs_that_was_added_right_after_another_was_lost():
 
 def test_a_program_has_one_connection_and_its_callers_share_a_failure(monkeypatch):
     world, errors, tries = World(), [], []
-    names = world.sim.nodes["a@sim"].own(Clients).names
+    names = world.sim.nodes["a@sim"].own(Clients)
 
     def away(self):
         tries.append(self)
