@@ -8,6 +8,7 @@ allowed.
 import ipaddress
 import os
 import socket
+from collections.abc import Callable
 
 from otpy.beam._machines import epmd
 from otpy.terms.errors import NodeError, NodeNameTaken
@@ -17,6 +18,8 @@ CONNECTION_TIMEOUT = 5.0  # seconds for each connection
 DEFAULT_PORT = 4369
 MAX_ANSWER_BYTES = 2048  # bytes of an answer
 LOCAL = "127.0.0.1"  # where a node registers
+Address = tuple[str, int]
+Connect = Callable[[Address], socket.socket]
 
 
 class Unreachable(Exception):
@@ -36,12 +39,21 @@ def is_loopback(address: str) -> bool:
     return ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
-class Places:
-    """The addresses of BEAM nodes, and the port at which EPMD gives them."""
+def connect(address: Address) -> socket.socket:
+    """Open a TCP connection."""
+    return socket.create_connection(address, CONNECTION_TIMEOUT)
 
-    def __init__(self, port: int, plain_tcp: bool) -> None:
+
+class Places:
+    """The addresses of BEAM nodes, and the port at which EPMD gives them.
+
+    ``connect`` opens all connections; tests replace it.
+    """
+
+    def __init__(self, port: int, plain_tcp: bool, connect: Connect = connect) -> None:
         self.port = port
         self._plain_tcp = plain_tcp
+        self._connect = connect
 
     def address(self, host: str) -> str:
         """Return an address of a host that may be used. Raises ``Unreachable``."""
@@ -64,7 +76,7 @@ class Places:
         name, _, host = node.partition("@")
         address = self.address(host)
         try:
-            with socket.create_connection((address, self.port), CONNECTION_TIMEOUT) as sock:
+            with self._connect((address, self.port)) as sock:
                 sock.sendall(epmd.question(name))
                 place = epmd.answered(_whole(sock))
         except (OSError, epmd.Malformed) as error:
@@ -74,7 +86,7 @@ class Places:
         if place.otpy:
             raise Unreachable("is a node of otpy, and not in the mesh of this one")
         try:
-            return socket.create_connection((address, place.port), CONNECTION_TIMEOUT)
+            return self._connect((address, place.port))
         except OSError as error:
             raise Unreachable(f"does not accept connections: {error}") from None
 
@@ -85,7 +97,7 @@ class Places:
         """
         name = node.partition("@")[0]
         try:
-            sock = socket.create_connection((LOCAL, self.port), CONNECTION_TIMEOUT)
+            sock = self._connect((LOCAL, self.port))
         except OSError as error:
             raise NodeError(
                 f"no EPMD answers on port {self.port} of this machine ({error}); start a BEAM node "

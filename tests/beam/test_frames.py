@@ -6,7 +6,7 @@ import pytest
 
 from otpy.beam import Atom
 from otpy.beam._machines.etf import BadTerm, ImproperList
-from otpy.beam._machines.frames import Frames
+from otpy.beam._machines.frames import LARGEST_FRAME, Frames
 from otpy.beam._machines.link import Answer
 from otpy.terms.errors import NotSendable
 from otpy.terms.pid import Pid
@@ -68,7 +68,7 @@ def test_an_empty_control_message_is_a_term():
     assert Frames(codec(), False).unpack(b"p\x83h\x00") == ((), None)
 
 
-def test_a_frame_over_the_limit_cannot_be_sent(monkeypatch):
-    monkeypatch.setattr("otpy.beam._machines.frames.LARGEST_FRAME", 100)
+def test_a_frame_over_the_limit_cannot_be_sent():
+    assert LARGEST_FRAME > 100
     with pytest.raises(NotSendable, match="at most 100"):
-        Frames(codec()).pack([((2, Atom(""), Pid(0, "ex@h", 9, 1)), "x" * 100)])
+        Frames(codec(), largest=100).pack([((2, Atom(""), Pid(0, "ex@h", 9, 1)), "x" * 100)])

@@ -28,19 +28,18 @@ def test_bsec_01_only_loopback_addresses_are_local(address, local):
     assert is_loopback(address) is local
 
 
-def test_bsec_01_no_other_machine_is_dialed_without_tls(monkeypatch):
+def test_bsec_01_no_other_machine_is_dialed_without_tls():
     dialed = []
 
-    def connect(address, timeout):
+    def connect(address):
         dialed.append(address)
         raise ConnectionRefusedError
 
-    monkeypatch.setattr("socket.create_connection", connect)
     with pytest.raises(Unreachable, match="allow_plain_tcp"):
-        Places(4369, False).open("ex@192.0.2.1")
+        Places(4369, False, connect).open("ex@192.0.2.1")
     assert not dialed
     with pytest.raises(Unreachable, match="looked up"):
-        Places(4369, True).open("ex@192.0.2.1")
+        Places(4369, True, connect).open("ex@192.0.2.1")
     assert dialed == [("192.0.2.1", 4369)]
 
 

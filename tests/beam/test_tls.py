@@ -186,11 +186,11 @@ def test_bsec_02_the_certificate_must_name_the_host_that_is_dialed(
 def test_bsec_01_and_02_other_machines_are_dialed_with_tls(node, monkeypatch):
     dialed = []
 
-    def connect(address, timeout):
+    def connect(address):
         dialed.append(address[0])
         raise ConnectionRefusedError
 
-    monkeypatch.setattr("socket.create_connection", connect)
+    monkeypatch.setattr(node.router.beams._places, "_connect", connect)
     assert nodes.ping("ex@192.0.2.1") == "pang"
     assert dialed == ["192.0.2.1"]
 

@@ -163,7 +163,7 @@ def test_cron_starts_while_its_function_raises_and_works_afterwards(node, tmp_pa
 def test_a_lambda_in_a_view_gets_one_connection_and_each_ledger_its_own(node, tmp_path):
     for _ in range(3):
         assert cron.find(ledger=lambda: "sqlite:///:memory:") == []
-    assert len(node.own(Clients).names) == 1
+    assert len(node.own(Clients)) == 1
     for name in ("a?%41#", "b"):
         url = URL.create("sqlite+pysqlite", database=str(tmp_path / name))
         cron.add(name, job, RARELY, ledger=lambda url=url: url)

@@ -260,7 +260,7 @@ def test_a_node_does_not_start_a_second_cluster_in_the_schema_of_its_role(db):
         db.service(cluster=role_with_schema(db, "worker"))
 
 
-def test_a_command_that_finds_no_node_names_the_other_schema(db):
+def test_a_command_that_finds_no_node_mentions_the_search_path(db):
     db.service(cluster=role_with_schema(db, "web"))
     with inspecting(cluster=db.url, host=LOOPBACK, timeout=WAIT) as cluster:
-        assert f"in the schema 'web{db.name}'" in cluster.node.router.listing.why_alone()
+        assert "the search_path of your nodes" in cluster.node.router.listing.why_alone()

@@ -46,10 +46,11 @@ _ALIKE: Final = ((SEND,), (REG_SEND,), (MONITOR,), (DEMONITOR,), (ALIAS_SEND,))
 class Frames:
     """Packs and unpacks the frames of one connection, on any thread."""
 
-    def __init__(self, codec: Codec, fragments: bool = True) -> None:
+    def __init__(self, codec: Codec, fragments: bool = True, largest: int = LARGEST_FRAME) -> None:
         self.release = 0  # the OTP release of the other node, once it is known
         self._codec = codec
         self._fragments = fragments  # true if the other node knows them
+        self._largest = largest  # bytes of a frame that can be sent
         self._start = HEADER if fragments else PASS_THROUGH
         self._message = codec.term_at if fragments else codec.decode_at
         self._ends: tuple[int, ...] = ()  # where control messages have ended
@@ -79,8 +80,8 @@ class Frames:
                     body = body.value
                 self._codec.append(out, body)
             size = len(out) - place - len(NO_SIZE)
-            if size > LARGEST_FRAME:
-                raise NotSendable("message", f"{size} bytes; at most {LARGEST_FRAME} can be sent")
+            if size > self._largest:
+                raise NotSendable("message", f"{size} bytes; at most {self._largest} can be sent")
             SIZE.pack_into(out, place, size)
         # A copy of a long frame would take too long.
         return bytes(out) if len(out) <= FRAGMENT_BYTES else out
