@@ -1,16 +1,16 @@
 """The links, tables and listings of the manual agree with each other and with the code."""
 
-import importlib
 import inspect
-import operator
 import re
 from collections import Counter
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from otpy import ChildSpec, election, gen_server, horde, start_node
 from tests.across.docs import shop
 from tests.across.docs.pages import GENERATED, PAGES, WRITTEN
 from tests.helpers.paths import DOCS, ROOT
@@ -42,44 +42,23 @@ def test_only_the_pages_on_callbacks_and_on_other_libraries_teach_handle_call() 
     assert found <= {"servers", "porting", "porting-reference", "beam", "from-pykka"}
 
 
-def settings() -> list[tuple[str, str, str]]:
-    """The rows of the table of settings: setting, default, file."""
-    return re.findall(
-        r"^\| [^|]+ \| `(.+?)` \| (.+?) \| `(.+?)\.py` \|$", settings_text(), re.MULTILINE
-    )
+def default_of(function: Callable[..., Any], option: str) -> Any:
+    return inspect.signature(function).parameters[option].default
 
 
-def settings_text() -> str:
-    return (DOCS / "architecture.md").read_text().partition("\n## Settings\n")[2]
-
-
-@pytest.mark.parametrize(("setting", "default", "file"), settings())
-def test_a_setting_has_the_default_that_the_manual_gives(
-    setting: str, default: str, file: str
-) -> None:
-    number, _, unit = default.partition(" ")
-    factor = {"": 1, "s": 1, "ms": 0.001, "MiB": 2**20, "GiB": 2**30}[unit]
-    assert default_of(setting, file) == pytest.approx(float(number) * factor)
-
-
-def default_of(setting: str, file: str) -> Any:
-    """The value of a constant, or the default of ``function(option=)``, in a file of otpy."""
-    module = importlib.import_module("otpy." + file.removesuffix("/__init__").replace("/", "."))
-    if setting == "ChildSpec(shutdown=)":  # None, which stands for a time that depends on the type
-        return module.ChildSpec("a worker", (print, ())).shutdown_timeout
-    owner, _, option = setting.removesuffix("=)").partition("(")
-    if re.search(rf"^{option.upper()}\b.* = ", inspect.getsource(module), re.MULTILINE) and option:
-        return getattr(module, option.upper())
-    imported = getattr(module, option.upper(), None)
-    assert not isinstance(imported, (int, float)), "the value stands in another file"
-    path = owner.rpartition(file.removesuffix("/__init__").rpartition("/")[2] + ".")[2]
-    found = operator.attrgetter(path)(module)
-    return inspect.signature(found).parameters[option].default if option else found
-
-
-def test_each_row_of_the_table_of_settings_is_tested() -> None:
-    rows = [row for row in settings_text().splitlines() if row.startswith("| ") and "`" in row]
-    assert len(settings()) == len(rows) > 0
+@pytest.mark.parametrize(
+    ("page", "words", "default"),
+    [
+        ("servers", "A call waits for {} seconds", default_of(gen_server.call, "timeout")),
+        ("process-per-key", "`horde.call` is {} seconds", default_of(horde.call, "timeout")),
+        ("nodes", "give up within {} seconds", default_of(start_node, "net_ticktime")),
+        ("leaders", "`lease_time` ({} s)", default_of(start_node, "lease_time")),
+        ("one-job", "lease) of {} seconds", default_of(election.in_database, "ttl")),
+        ("deploy", "its own limit of {} seconds", ChildSpec("a", (print, ())).shutdown_timeout),
+    ],
+)
+def test_a_page_gives_the_real_default(page: str, words: str, default: float) -> None:
+    assert words.format(f"{default:g}") in " ".join((DOCS / f"{page}.md").read_text().split())
 
 
 def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
@@ -129,6 +108,16 @@ def test_each_move_leads_from_a_place_that_is_gone_to_one_that_exists() -> None:
         return (DOCS / page).exists() and (not heading or heading in anchors(DOCS / page))
 
     assert {old: new for old, new in moves().items() if exists(old) or not exists(new)} == {}
+
+
+def test_at_most_six_mistakes_remain_and_links_to_the_former_twelve_work() -> None:
+    with needing_history():
+        former = git("show", "55cb9c7f:docs/mistakes.md").decode()
+    twelve = anchors_in("\n".join(re.findall(r"(?m)^### .+", former)))
+    page = DOCS / "mistakes.md"
+    assert len(twelve) == 12
+    assert {f"mistakes.md#{one}" for one in twelve - anchors(page)} <= moves().keys()
+    assert page.read_text().count("\n### ") <= 6
 
 
 # These pages are for look-up or orientation, or are for people who work on otpy itself.
