@@ -49,7 +49,7 @@ def default_of(function: Callable[..., Any], option: str) -> Any:
 @pytest.mark.parametrize(
     ("page", "words", "default"),
     [
-        ("servers", "A call waits for {} seconds", default_of(gen_server.call, "timeout")),
+        ("servers", "call` waits for {} seconds", default_of(gen_server.call, "timeout")),
         ("process-per-key", "`horde.call` is {} seconds", default_of(horde.call, "timeout")),
         ("nodes", "give up within {} seconds", default_of(start_node, "net_ticktime")),
         ("leaders", "`lease_time` ({} s)", default_of(start_node, "lease_time")),
