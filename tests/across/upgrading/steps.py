@@ -16,16 +16,20 @@ import os
 import re
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import cache
 from textwrap import dedent
 
 import pytest
 
 from tests.helpers.forking import NODE
+from tests.helpers.paths import DOCS
 from tests.helpers.programs import PYTHON, own_home
 from tests.helpers.releases import RELEASES, home_of
 from tests.helpers.terminal import Terminal
 
+PAGE = DOCS / "upgrading.md"
 OLD = RELEASES["0.9"]
+RUN = ["-m", "otpy", "run", "shop:children"]
 PRELOAD = (*NODE, "otpy.cron", "otpy.horde")
 
 
@@ -68,12 +72,26 @@ def contains(text, words):
     return re.search(pattern, " ".join(text.split())) is not None
 
 
+@cache
+def steps_of_page():
+    """The text of each list item and table row of the page, by its id or else by that text."""
+    item = r"^(?:- |\d+\. ).*\n(?:\n* +.*\n)*"
+    row = r"^\| .*\n(?!\|-)"
+    texts = re.findall(f"{item}|{row}", PAGE.read_text(), re.MULTILINE)
+    return {found[1] if (found := re.search("<!--(.+?)-->", one)) else one: one for one in texts}
+
+
+def code_of(id):
+    """The block of code in a step."""
+    return dedent(re.search(r"```\w+\n(.+?) *```", steps_of_page()[id], re.DOTALL)[1])
+
+
 class Release:
     """Runs programs on one version of otpy, in a folder that is also their home.
 
-    A program is the source of ``shop.py``, or a list of arguments for Python, such as
-    ``["-m", "otpy", "run", "shop:children"]``. Options in capitals are environment variables. With
-    ``preload=None``, the program gets a new interpreter instead of a forked one.
+    A program is the source of ``shop.py``, or a list of arguments for Python, such as ``RUN``.
+    Options in capitals are environment variables. With ``preload=None``, the program gets a new
+    interpreter instead of a forked one.
     """
 
     def __init__(self, version, folder, folders, stack: ExitStack):
@@ -130,6 +148,18 @@ class Release:
         """Check that a program succeeds with these words on 0.9, and fails on this version."""
         if self.is_old:
             return self.runs(program, prints, **options)
+        return self.fails(program, **options)
+
+    def serves(self, program, prints, **options):
+        """Check that ``otpy run`` starts, prints this text, and stops in order at SIGTERM."""
+        terminal = self.start(program, **options).prints(prints, "as process")
+        terminal.process.terminate()
+        return terminal.ends()
+
+    def serves_only_on_09(self, program, prints, **options):
+        """Check that a service ``serves`` on 0.9, and fails on this version."""
+        if self.is_old:
+            return self.serves(program, prints, **options)
         return self.fails(program, **options)
 
 
