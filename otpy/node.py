@@ -1,214 +1,110 @@
 """Find out which nodes are connected, monitor them, and start processes on them.
 
-The functions act on the node of the calling process. For example, ``node.self_()`` returns that
-node's name, and ``node.list_()`` the names of the others. They correspond to Elixir's module of the
-same name. To create a node, use ``otpy.start_node``.
+The functions act on the node of the calling process, like those of Elixir's ``Node``. To create a
+node, use ``otpy.start_node``.
 
 ## Sessions
 
-The connection between two nodes is called a *session*. When it begins, each node logs at the level
-``INFO`` that the other "is up". A session always ends in both directions at once.
+The connection between two nodes is called a *session*. If a node falls silent, the session ends
+after three quarters of ``net_ticktime`` at the earliest. Messages that are under way are then lost.
 
-If a node falls silent, the session ends after three quarters of ``net_ticktime`` at the earliest.
-If your own program was suspended, it first reads what has arrived in the meantime.
-
-When a session ends, a large message is lost unless the receiver can finish reading it within about
-100 ms. A busy process may not have handled the news of the end yet, and whatever it sends until
-then is lost too.
-
-A node tries to reconnect after about 10 ms, and then at growing intervals of up to 1.5 s. It keeps
-trying for as long as discovery finds the lost node, and for 5 minutes after a third node has
-mentioned the lost node. If you send to a known node meanwhile, your message waits up to 5 s for the
-next attempt. If a message or cast cannot be delivered, your node emits the event
-``send_unreachable``.
-
-A stopping node still needs its connections to finish calls and hand its work over. So it first
-*drains*: it keeps the connections that it has, but neither makes nor accepts new ones. The other
-nodes then check every 10 s whether it has restarted. ``node.connect`` checks at once.
-
-If one node refuses another, the refusing node logs at most one line a minute. The refused node logs
-one line, and no more until it has connected. A node that does not answer the handshake within 3 s
-is reported as busy. A node does not start beside a node whose release is too old.
-
-On Linux, the nodes of a host learn when the OS process of one of them has ended, and pass the news
-on to the other hosts. Each node then logs a line such as
-``the OS process of web-41@10.0.0.6 has ended``.
-
-If a web worker is killed, a forked child that outlives it, as in a process pool, keeps the worker's
-port open without answering. Other nodes still take over, but the log reports failed handshakes, and
-a new worker may take a few seconds longer to start.
+A node reconnects for as long as discovery finds the lost node, and for 5 minutes after a third node
+has mentioned it. Meanwhile, your messages wait up to 5 s for the next attempt. For each one that it
+cannot deliver, your node emits the event ``send_unreachable``.
 
 ## Overlapping partitions
 
-Suppose that, of three nodes, only the connection between ``a`` and ``c`` fails. Both still see
-``b``, and each may tell ``b`` that it holds the same name. The three cannot agree, so otpy turns
-the situation into a clean split. After half of ``net_ticktime``, ``b`` disconnects from whichever
-of the two started later, and logs a warning. All three reconnect as soon as ``a`` and ``c`` see
-each other again. To find out which node sees which, use ``print(node.view())``.
+Suppose that, of three nodes, only the connection between ``a`` and ``c`` fails. Each may then tell
+``b`` that it holds the same name, so otpy turns this into a clean split. After half of
+``net_ticktime``, ``b`` disconnects from whichever of the two started later, until the two see each
+other again. If Raft needs the connection for its majority, ``b`` reports a problem instead.
+``print(node.view())`` shows which node sees which.
 
-Losing sight of a node that is hidden, draining or dead causes no such disconnection. And if a Raft
-cluster needs the connection for its majority, the node that sees both stays connected and reports a
-problem instead.
-
-Losing sight of a script, a shell or a notebook causes no disconnection either, because it holds no
-names to disagree about. A node from ``start_node`` counts as a script until it competes for a
-global name, or runs a horde or presence. In a cluster without a database, it must also be connected
-to a web worker or to a node of ``otpy run``. So if you start all nodes of such a cluster with
-``start_node``, give your scripts ``prevent_overlapping_partitions=False``.
-
-To turn this behaviour off for the whole cluster, pass ``prevent_overlapping_partitions=False`` to
-all nodes.
+Losing sight of a hidden node, a stopping node or a script causes no disconnection. A node from
+``start_node`` counts as a script until it competes for a global name, or runs a horde or presence.
+But if a cluster has no database and all its nodes come from ``start_node``, none counts as a
+script, so give your scripts ``prevent_overlapping_partitions=False``.
 
 ## Hidden nodes
 
-A tool that only inspects your cluster should not become a member of it. Start its node with
-``hidden=True``, as ``otpy ls`` and the observer do. A hidden node can call processes on other
-nodes, but shares no global names, locks or process groups with them. It connects to a node only
-when it sends something there. ``node.list_``, ``node.monitor_nodes`` and ``gen_server.multi_call``
-leave hidden nodes out unless you ask for them.
+Start a tool that only inspects your cluster with ``hidden=True``. A hidden node can call processes
+on other nodes, but shares no global names, locks or process groups with them, and connects only
+when it sends something. ``node.list_``, ``node.monitor_nodes`` and ``gen_server.multi_call`` leave
+hidden nodes out unless you ask for them.
 
 ## Large messages and busy nodes
 
-A message of more than 64 KiB travels in pieces, so other messages can overtake it. Later messages
-from the same sender to the same receiver wait for it, and so do replies and ``Down`` messages for
-that receiver. If more than 16 MiB are waiting to be decoded, a node accepts data only as fast as it
-decodes them. Under a memory limit such as ``ulimit -v``, a large message counts as unreadable if it
-would leave less than 33 MiB free. In a container, the system kills the program instead.
+A message may have up to 1 GiB. Above 64 KiB it travels in pieces, so messages between other
+processes can overtake it. ``bytes`` and NumPy arrays are cheapest, since they need no encoding. In
+a coroutine, send other large values through ``await aio.blocking(...)``. A huge ``str`` or
+``frozenset``, or a value with millions of containers, pauses the whole receiving program.
 
-``bytes`` and NumPy arrays are cheapest, since they need no encoding. In a coroutine, send other
-large values through ``await aio.blocking(...)``, so that encoding them does not hold up your event
-loop.
-
-otpy encodes and decodes large values in short steps, so that your other processes can run in
-between. Some values pause the receiving program all the same: one huge ``str`` or ``frozenset``, or
-a value with millions of containers.
-
-A node is *busy* while more than 1 MiB is queued for it. A process that sends to a busy node has to
-wait, which emits the event ``busy_peer``. After sending a large message, a process also waits until
-that message has left before it sends to the same node again. A waiting process can be ended, and
-delays no other process. The wait counts towards the timeout of ``rpc`` and ``erpc``, but the
-timeout does not interrupt it.
-
-otpy's own processes never wait. When 8 MiB of their messages are queued, the session ends with a
-warning and the event ``peer_overloaded``.
+While more than 1 MiB is queued for a node, a process that sends to it has to wait, which emits the
+event ``busy_peer``. No timeout interrupts that wait. otpy's own processes never wait, so when
+8 MiB of their messages are queued, the session ends with the event ``peer_overloaded``.
 
 ## Nodes on the same host
 
-Nodes talk through ZeroMQ, over encrypted TCP connections. Between the workers of one web server,
-this transport would take about half of the time of a call. So on Linux, once a node has sent a few
-hundred times to a peer on the same host, it moves that traffic to a Unix socket. The socket is not
-encrypted, but its data never leaves the host. It accepts only the expected peer, and both nodes
-must run as the same user.
+Nodes talk over encrypted TCP connections. On Linux, a busy connection between two nodes of the same
+host and user moves to a Unix socket, which is faster and not encrypted. That does not happen
+through a proxy, or between network namespaces such as those of containers. The logger ``otpy.mesh``
+reports each move at the level ``DEBUG``.
 
-You have nothing to configure. Messages keep their order, and the same limits apply. If the socket
-fails, the nodes lose their connection and open a new one, as they do after a failure of the
-network.
-
-The traffic stays on ZeroMQ in these cases:
-
-- The nodes run on macOS or Windows.
-- They run as different users, or in different network namespaces, as most containers do.
-- The connection was made through a proxy.
-- The socket cannot be opened, for example because a program has too many open files. The node
-  tries again after more traffic.
-
-To see what happens, set the logger ``otpy.mesh`` to the level ``DEBUG``. Each direction moves by
-itself, so each of the two nodes logs a line such as
-``the link to tcp://127.0.0.1:53211 moves to a Unix socket``. After an attempt that fails, the line
-says ``stays on ZeroMQ`` and gives the reason.
-
-Firewall rules and delays on the loopback interface do not affect a Unix socket. To test a split on
-one host, use ``otpy.testing.Cluster``, or connect the nodes through a proxy.
+Firewall rules do not affect a Unix socket, so to test a split on one host, use
+``otpy.testing.Cluster``.
 
 ## The table of nodes
 
 With ``OTPY_CLUSTER`` or ``cluster=``, each node keeps a row in the table ``otpy_nodes``.
 
-otpy never reads ``DATABASE_URL`` unless you pass it. A node does not start if ``OTPY_CLUSTER`` is
-empty or malformed, or if the database refuses its password or its privileges. WSGI and Django
-workers keep serving if the database refuses them, but a malformed setting fails there too, when the
-web server loads your application.
-
-Each node renews its row every 3 seconds, which keeps a serverless database from scaling to zero.
-The row has only the node's public key, while the secret key stays in memory. So a staging system
-that runs on a copy of the database cannot join production. A cluster's name, on the other hand, is
-no security boundary, because any application with access to the table can use any name.
-
-Nodes accept only rows that are signed with their cookie. They do not use the file
-``~/.otpy/cookie`` for this, so set ``OTPY_COOKIE`` or ``OTPY_COOKIE_FILE``. A starting node
-watches the rows that have another cookie, or none, for up to 10 seconds. If such a row is renewed,
-its node is alive, and the start fails. The rows of scripts and commands do not count, because they
-run no jobs. Nor does a node refuse to start if the test kit has made its cookie.
-
-A new node normally connects to the listed nodes in a fraction of a second. If one does not answer,
-for example because its host has just lost power, the start goes on after at most 15 seconds (the
-option ``sync_nodes_timeout``). A node that loses its row stays in the cluster.
-
-A killed node leaves its row behind for ten minutes, so a crash loop can leave hundreds of rows. You
-do not have to delete them. A new node dials the rows that were renewed in the last 10 seconds, a
-few at a time, but only a few of the older rows. One running node is enough, because it names all
-the others. If none answers and some rows remain untried, the start waits about 6 seconds, so that
-nodes which have just got their database back can renew their rows.
-
-If the table is dropped, the running nodes restore it within 3 seconds. A node that starts in
-between finds nobody, and runs its jobs beside theirs until they connect.
-
-In PostgreSQL, the nodes of each schema's ``otpy_nodes`` form a cluster of their own. So a node does
-not create a second such table unless you have chosen its role's ``search_path``.
-
-If none of the running nodes can read the table, they refuse a new node. In this case neither side
-reports ``cluster_apart``, and the new node even passes ``/problemz``. For example, this happens if
-the database has reached its limit of connections, and only the new node gets one.
-
-An unreachable script, command or hidden node does not cause ``cluster_apart``, and does not delay
-the start of other nodes. Nor does it cost a service any of its other connections, so you can leave
-a shell or a notebook open during a deploy. The script just does not see the global names of a node
-that it cannot reach. However, once a script competes for a global name, or runs a horde or
-presence, the others treat it like any service.
+- A node does not start if the database refuses its password or privileges. WSGI and Django workers
+  keep serving in that case.
+- A node renews its row every 3 seconds, which keeps a serverless database from scaling to zero. The
+  row of a killed node disappears after ten minutes.
+- A row has only the node's public key, so a staging system on a copy of the database cannot join
+  production. A cluster's name, on the other hand, is no security boundary.
+- Rows are signed with ``OTPY_COOKIE``. A node does not start beside a running service that has
+  another cookie.
+- In PostgreSQL, the nodes of each schema's ``otpy_nodes`` form a cluster of their own.
+- If the table is dropped, the running nodes restore it within 3 seconds. A node that starts in
+  between runs its jobs beside theirs until they connect.
+- If none of the running nodes can read the table, they refuse a new node, and neither side reports
+  ``cluster_apart``.
 
 ## Addresses
 
-The address that a node listens on, and publishes in ``otpy_nodes``, is the first of these that
-applies:
+A node listens on the first of these addresses that applies, and publishes it in ``otpy_nodes``:
 
 1. the address that you give in ``OTPY_HOST``, in ``host=``, or after the ``@`` of the node's name;
 2. ``FLY_PRIVATE_IP``, which Fly.io sets;
 3. the address from which it connects to the database;
-4. the address of the host's default route, if the database or pooler is on loopback or a Unix
-   socket.
+4. the address of the host's default route, if the database is on loopback or a Unix socket. That
+   may be a pooler or a tunnel, so there may still be nodes on other hosts. If all your nodes run on
+   one host, set ``OTPY_HOST=127.0.0.1``.
 
-A node keeps its address for as long as it runs, so restart the node if its host gets a new one, for
-example from DHCP. Until then, the node goes on publishing the old address, at which the others
-cannot reach it.
+A node keeps its address, so restart it if its host gets a new one.
 
 ## Expelling a node
 
-Deleting a node's row from ``otpy_nodes`` does not expel it, because the node writes the row again
-and its peers remember its key. If you cannot simply stop the node:
+Deleting a node's row does not expel it, because the node writes the row again and its peers
+remember its key. If you cannot simply stop the node:
 
-1. Stop all your nodes. A rolling restart is not enough, because the old nodes would pass the key
-   on to the new ones.
+1. Stop all your nodes. In a rolling restart, the old nodes would pass the key on to the new ones.
 2. Change the database password, and end the sessions that were opened with the old one.
 3. Start the nodes with the new URL and a new cookie.
 
 ## Stopping a node
 
-[The guide](../deploy.md#stopping) describes a graceful stop, and has the deadlines of services and
-web workers. The other ways to start a node have these:
+[The guide](../deploy.md#stopping) has the deadlines of services and web workers. The other ways to
+start a node have these:
 
-- ``otpy.django.connected`` allows 5 seconds, which you cannot change.
-- A node from ``peer.start_link`` gets 5 seconds in ``peer.stop``, unless you pass ``shutdown=``.
-- A node that started on the first use of otpy gives its durable servers up to 8 seconds to save.
+- ``otpy.django.connected`` allows 5 seconds.
+- ``peer.stop`` allows 5 seconds, unless you pass ``shutdown=``.
+- A node that started on the first use of otpy gives its durable servers 8 seconds to save.
 
 From the stop signal on, even during ``--drain``, a program begins no cron job and [takes over no
-leadership](otpy.election.md#while-a-program-stops).
-
-The stop waits for saved tasks only until they have ended. If it cuts one short, no work is lost,
-because the task runs again on the next node. So the exit code stays 0, and the log normally names
-the task only at the level ``INFO``.
-
-On Linux, you will see ``otpy run`` twice in ``ps``. One of the two OS processes runs your code, and
-the other enforces the deadline even if your code is stuck in C.
+leadership](otpy.election.md#while-a-program-stops). A saved task that the stop cuts short runs
+again on the next node, so the exit code stays 0.
 """
 
 from collections.abc import Iterable, Sequence
@@ -277,22 +173,18 @@ def start(
     switch_interval: Seconds | None = None,
     beam: "OtherNodes | None" = None,
 ) -> None:
-    """Give the running node a name, and connect it to other nodes.
+    """Give the running node a name, and connect it to other nodes, like Elixir's ``Node.start/3``.
 
-    Use this if otpy has started a node on first use, as at a prompt, and you now want to join a
-    cluster. The node's processes keep running and keep their pids. On this node, the attribute
-    ``node`` of those pids stays "nonode@nohost", while other nodes see ``name``. The server for
-    global names starts too, unless it is already running. In Elixir, this is ``Node.start/3``.
+    Use this if otpy has started a node on first use, as at a prompt. Its processes keep running and
+    keep their pids, whose attribute ``node`` stays "nonode@nohost" on this node.
 
-    The options are those of ``otpy.start_node``, and this function likewise waits for the nodes
-    that it finds. If ``orphan_grace``, ``green_limit`` or ``watchdog`` is None, the node keeps its
-    present setting. You cannot change ``lease_time``, ``state_dir`` or ``names_per_minute`` once
-    the server for global names is running.
+    The options are those of ``otpy.start_node``. If ``orphan_grace``, ``green_limit`` or
+    ``watchdog`` is None, the node keeps its present setting. You cannot change ``lease_time``,
+    ``state_dir`` or ``names_per_minute`` once the server for global names is running.
 
-    Raises ``NodeError`` if the node is already on the network (OTP's ``already_started``), was
-    created with another name, or has a ``state_dir`` under its old name. Raises ``BadArgument`` for
-    a bad name, and ``WouldBlockLoop`` in a coroutine. You may also get the errors of
-    ``otpy.start_mesh``, which leave the node unchanged.
+    Raises ``NodeError`` if the node is already on the network, was created with another name, or
+    has a ``state_dir`` under its old name. It also raises what ``otpy.start_node`` raises, and
+    ``WouldBlockLoop`` in a coroutine.
     """
     given = all_in_seconds(locals())
     me = current_for_blocking("node.start")
@@ -307,15 +199,12 @@ def start(
 def stop() -> None:
     """Undo ``node.start``: leave the cluster, but keep this node's processes running.
 
-    The node says goodbye to the others, and takes its former name again. Links, monitors and calls
-    to processes on other nodes end with "noconnection", and processes that monitor nodes receive
-    ``NodeDown``. This node's leases are lost. The other nodes see this node's global names again
-    after the next ``node.start``. In Elixir, this is ``Node.stop/0``.
+    The node takes its former name again, and loses its leases. Links, monitors and calls to
+    processes on other nodes end with "noconnection".
 
-    Raises ``NotDistributed`` if the node is not on the network (OTP's ``not_found``), and
-    ``WouldBlockLoop`` in a coroutine. Raises ``NodeError`` if ``start_node`` or ``start_mesh`` has
-    put the node on the network (OTP's ``not_allowed``). Stop such a node as a whole, with
-    ``Node.stop``.
+    Raises ``NotDistributed`` if the node is not on the network, and ``WouldBlockLoop`` in a
+    coroutine. Raises ``NodeError`` for a node from ``start_node`` or ``start_mesh``, which you stop
+    as a whole, with ``Node.stop``.
     """
     me = current_for_blocking("node.stop")
     from otpy._cluster import _dynamic

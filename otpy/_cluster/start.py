@@ -140,89 +140,52 @@ def start_node(
         with start_node("script@127.0.0.1") as node, node.attached():
             gen_server.call(Global("stock"), Stock.count())
 
-    By default the node joins all your nodes on this machine. The function returns once the node has
-    connected to those that it finds, and has learned their global names. A child that you start
-    next therefore does not become a second leader. If a node does not answer, the start goes on
-    after ``sync_nodes_timeout`` seconds; with 0 it does not wait at all. Nodes that start at the
-    same moment may still miss each other, so use ``cluster_ready`` if you must wait for them.
+    By default the node joins all your nodes on this machine. The function returns once it has
+    learned their global names, or after ``sync_nodes_timeout`` seconds. Nodes that start at the
+    same moment may miss each other, so use ``cluster_ready`` if you must wait for them.
 
-    **Several hosts, with a database.** Pass the URL of a PostgreSQL or MySQL database as
-    ``cluster``. It may be a str, SQLAlchemy's ``URL``, or a function that returns either::
+    **Finding the other nodes:**
 
-        with start_node("script", cluster=os.environ["OTPY_CLUSTER"]) as node, node.attached():
-            gen_server.call(Global("stock"), Stock.count())
+    - ``cluster`` is the URL of a PostgreSQL or MySQL database: a str, SQLAlchemy's ``URL``, or a
+      function that returns either. All nodes with this database and the same ``cluster_name`` form
+      one cluster. A name without ``@`` then gets a unique suffix and [this host's
+      address](otpy.node.md#addresses). The start waits up to 30 s for the database, and
+      ``sync_nodes_timeout=2``, the default, then means 15 s. This function does not read
+      ``OTPY_CLUSTER``, so pass its value.
+    - With a SQLite URL as ``cluster``, the node joins your nodes on this machine. "none" does the
+      same, and also tells otpy that your program has copies on other hosts which it cannot reach.
+    - ``discovery`` replaces ``cluster`` with a list of strategies from ``otpy.discovery``.
+    - ``directory`` is the folder through which the nodes on one machine find each other.
+    - ``cookie`` is the secret that all nodes share. With ``cluster`` it defaults to ``OTPY_COOKIE``
+      or the file that ``OTPY_COOKIE_FILE`` names, and otherwise to ``~/.otpy/cookie``.
 
-    All nodes with this database and the same ``cluster_name`` form one cluster through the table
-    ``otpy_nodes``. They need the same ``cookie``, which with any ``cluster`` defaults to
-    ``OTPY_COOKIE``, or to the file that ``OTPY_COOKIE_FILE`` names.
-
-    - This function does not read ``OTPY_CLUSTER`` or ``OTPY_CLUSTER_NAME``, so pass their values.
-    - ``cluster`` replaces ``discovery`` and ``directory``. Passing both ``discovery`` and
-      ``cluster`` is an error.
-    - A name without ``@`` gets a unique suffix and this host's address. The address is ``host`` if
-      you pass it, or else ``FLY_PRIVATE_IP``, or else the address from which the node connects to
-      the database. If that connection stays on this host, the node uses the address of the default
-      route.
-    - The start waits up to 30 s for the database. If two nodes start at the same moment, at least
-      one finds the other.
-    - With such a database, ``sync_nodes_timeout=2``, which is the default, means 15 s, even if you
-      pass it yourself. Any other value means what it says.
-    - The other nodes treat this node as a script until it competes for a global name, or runs a
-      horde or a presence. A node that cannot reach a script reports no problem, and keeps its
-      other connections. A starting node waits for a script only if the script's host accepts the
-      connection within 0.3 s.
-    - With a SQLite URL, the node joins your nodes on this machine. "none" does the same, and also
-      tells otpy that your program has copies on other hosts which it cannot reach.
-
-    **Several hosts, without a database.** Give all nodes the same secret as ``cookie``, and a list
-    of strategies from ``otpy.discovery``, such as ``discovery=[Dns("app.default.svc", 9100)]``.
-    This corresponds to ``elixir --name NAME --cookie COOKIE``.
-
-    ``cookie`` defaults to the contents of ``~/.otpy/cookie``, which may be in UTF-8, or in UTF-16
-    with a byte-order mark. White space around a cookie does not matter, nor does the way in which
-    its accents are encoded. An empty cookie is refused.
-
-    **Options for connections:**
+    **Connections:**
 
     - ``host`` and ``port`` say where the node listens. The defaults are the host in the node's
-      name, and any free port. A host name is looked up for IPv4 first, and then for IPv6.
-    - ``directory`` is the folder through which the nodes on one machine find each other.
+      name, and any free port.
     - ``net_ticktime`` is the time in seconds for which a silent node still counts as alive.
-    - ``auto_connect="never"`` keeps the node from connecting by itself, even at its start.
-      ``start_mesh`` describes the other values, and the option ``network``.
-    - ``hidden=True`` makes a node that shares no names, locks, leases or groups with the others. It
-      connects to a node only when you send something there or call ``node.connect``. A node that
-      discovers a hidden node connects to it only once, while starting.
-    - ``prevent_overlapping_partitions`` repairs a cluster in which two nodes cannot see each other.
-      After half of ``net_ticktime``, the nodes that see both disconnect from the one that started
-      later, until the two see each other again. Use the same value on all services. No node is
-      disconnected because it cannot see a script, if the cluster has a database, or if the script
-      is connected to a web worker or to a node of ``otpy run``.
-    - ``refused`` lets a test start a node on one side of a network split. List the nodes of the
-      other side.
+    - ``auto_connect="never"`` keeps the node from connecting by itself. ``start_mesh`` describes
+      the other values, and the options ``network`` and ``refused``, which are for tests.
+    - ``hidden=True`` makes a [hidden node](otpy.node.md#hidden-nodes).
+    - ``prevent_overlapping_partitions`` [repairs a cluster](otpy.node.md#overlapping-partitions) in
+      which two nodes cannot see each other. Use the same value on all services.
     - ``beam`` also connects the node to Erlang and Elixir nodes; see ``otpy.beam``.
 
-    **Options for names and processes:**
+    **Names and processes:**
 
     - ``lease_time`` and ``state_dir`` apply to global names with a quorum; see ``global_.start``.
-      The node saves its leases in the folder ``state_dir``, which you need for fencing tokens.
     - ``names_per_minute`` is how many global names you can register in a minute before otpy warns.
     - ``orphan_grace`` is the time in seconds for which a killed process keeps its global names
-      while its code still runs. The code of tasks that end with the process counts too.
+      while its code still runs.
     - ``green_limit`` is the time in seconds for which a green process may block before otpy ends
       it. In a debugger other than ``pdb`` and debugpy, use ``float("inf")``. With
       ``watchdog=False``, otpy neither ends nor reports a blocking process.
-    - ``switch_interval`` is passed to ``sys.setswitchinterval``, and stays in effect for the rest
-      of the program. With 0.0005, the value of ``otpy run``, threads that compute hardly delay
-      calls, leases and other nodes.
-
-    The program must be able to open 24 more files. If it runs out of files later, the node logs
-    that, and connects to other nodes as soon as it can open files again.
+    - ``switch_interval`` is passed to ``sys.setswitchinterval``. With 0.0005, the value of
+      ``otpy run``, threads that compute hardly delay calls and leases.
 
     Raises ``NodeError`` for a bad name, a database that cannot be used, or a node in the cluster
-    that is too old or has another cookie, and ``BadArgument`` for a bad option. Like
-    ``start_mesh``, it also raises ``AddressInUse``, ``NodeNameTaken`` and ``WeakCookie``. The
-    options are checked before anything is opened, and nothing stays open after an error.
+    that is too old or has another cookie. Like ``start_mesh``, it also raises ``BadArgument``,
+    ``AddressInUse``, ``NodeNameTaken`` and ``WeakCookie``. Nothing stays open after an error.
     """
     return start_with(name, NodeOptions.among(locals()))
 

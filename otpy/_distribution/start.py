@@ -125,32 +125,24 @@ def start_mesh(
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     timings: Timings | None = None,
 ) -> Mesh:
-    """Start the mesh of a node: listen, and connect to every node that the discovery finds.
+    """Connect a ``Node`` that you have created yourself to the nodes that discovery finds.
 
-    Use this to add connections to a ``Node`` that you have created yourself. They end with the
-    node. This function does not read ``OTPY_CLUSTER``, and gives the node no ``Global`` names.
+    The connections end with the node. This function does not read ``OTPY_CLUSTER``, and gives the
+    node no ``Global`` names. The options are those of ``start_node``.
 
-    ``host`` defaults to the part of the node's name after the ``@``. A node that listens on all
-    addresses ("0.0.0.0", "::") announces that part to other nodes. ``port`` 0 takes a free port.
-    ``cookie`` defaults to the user's cookie. ``discovery`` is a list of strategies
-    (``otpy.discovery``). It defaults to the local directory at ``directory``, which defaults to the
-    user's own.
+    A node that listens on all addresses, as with ``host="0.0.0.0"``, announces the part of its name
+    after the ``@`` to the other nodes.
 
-    ``auto_connect`` is ``kernel``'s ``dist_auto_connect``. With "never" the node connects only by
-    ``node.connect``. With "once" it does not reconnect to a node after a session with it has ended,
-    until ``node.connect``. In both cases it accepts connections, and takes no part in preventing
-    overlapping partitions, because it may be disconnected from other nodes by choice.
+    With ``auto_connect="never"``, the node connects only by ``node.connect``. With "once", it does
+    not reconnect after a session has ended. In both cases it still accepts connections, and takes
+    no part in preventing overlapping partitions.
 
-    ``refused`` names nodes that are cut off from the start, as by ``Mesh.cut``. With a ``network``
-    (``_distribution.memory``) the node connects only to the nodes of that network, without sockets.
-    The network then replaces cookie, directory and discovery.
-    ``hidden`` and ``prevent_overlapping_partitions``: see ``start_node``. ``timings`` is for the
-    tests of otpy.
+    Three options are for tests. ``refused`` names nodes that are cut off from the start. With a
+    ``network``, the node connects only to the nodes of that network, in memory. ``timings`` is for
+    otpy's own tests.
 
-    Raises ``BadArgument``, ``AddressInUse``, ``NodeNameTaken`` and ``WeakCookie``; ``NodeError``
-    for a host that is not this machine's, an address that other nodes cannot use, a cookie file
-    that cannot be used, a sandbox that forbids ``AF_NETLINK``, and if the program may not open
-    enough files. Nothing stays open then.
+    Raises ``BadArgument``, ``AddressInUse``, ``NodeNameTaken`` and ``WeakCookie``. Raises
+    ``NodeError`` if the node cannot listen on its address, read its cookie or open 24 more files.
     """
     net_ticktime = in_seconds(net_ticktime)
     options = MeshOptions(

@@ -87,24 +87,15 @@ class ClusterSimulation(Simulation):
     alive afterwards, so a supervisor that it starts with ``start_link`` lives as long as the node.
 
     If ``start`` raises, your next ``wait`` or ``let_faults_pass`` raises the same exception. If an
-    exit signal ends ``start``, for example because a supervisor's child did not start, you get
-    ``StartError`` there. If such a signal comes later, while the node runs, you get ``NodeError``.
+    exit signal ends its process, you get ``StartError``, or ``NodeError`` once it has returned.
 
-    With ``recording=True``, the history of the run also shows which process each node regarded as
-    the holder of each global name, at every instant.
+    With ``recording=True``, the history also shows who held each global name at every instant.
 
-    The other options are those of ``start_node``, and apply to all nodes.
-    ``per_node={"c": {"hidden": True}}`` gives single nodes options of their own. ``refused`` names
-    nodes that are cut off from the start, until ``heal``. With ``state_dir`` each node stores the
-    leases that it has granted on its own simulated disk, in files whose names begin with
-    ``state_dir``. A simulation has no sockets and no real time. So ``cookie``, ``directory``,
-    ``sync_nodes_timeout``, ``green_limit``, ``watchdog`` and ``switch_interval`` have no effect,
-    and ``discovery``, ``network`` and ``beam`` must be None. The database of ``cluster`` is never
-    contacted, so the leases of ticks are held in memory. With ``cluster="none"`` each node is a
-    host that reaches no other. Raises ``BadArgument``.
-
-    The data folder of ``ra`` is simulated too. A write takes virtual time, the folder survives a
-    crash of its node, and a crash during a write leaves all of that write or nothing.
+    The other options are those of ``start_node`` and ``per_node``, as in ``Cluster``. A simulation
+    has no sockets and no real time, so ``discovery``, ``network`` and ``beam`` must be None, and
+    options such as ``cookie`` and ``green_limit`` have no effect. The database of ``cluster`` is
+    never contacted. ``state_dir`` and the data folder of ``ra`` are simulated, and survive a crash
+    of their node. Raises ``BadArgument``.
     """
 
     def __init__(

@@ -288,57 +288,32 @@ class SimulatedScheduler(Scheduler):
 class Simulation:
     """Runs your processes on one thread with a virtual clock, in an order that ``seed`` decides.
 
-    ``run(fn, *args)`` runs ``fn`` as a process of the first node and returns its result.
+    Waiting is free, but every periodic step still has to run: a horde needs about one real second
+    for each simulated hour and node. To reach a distant alarm, call ``jump_clock`` instead. The
+    wall clock starts in January 1970.
 
-    Waiting is free, but every periodic step still has to run. For example, a horde needs about one
-    real second for each simulated hour and node, so a month would take over ten minutes. To reach a
-    distant alarm, call ``jump_clock(timedelta(days=30))`` instead.
+    These parts of the standard library follow the virtual clock and the seed:
 
-    The wall clock starts in January 1970, and ``time.time()`` and ``datetime.datetime.now(UTC)``
-    follow it. If your test needs a later date, pass that datetime to ``jump_clock``.
+    - the clocks of ``time``, ``time.sleep``, ``datetime.datetime.now`` and ``datetime.date.today``;
+    - ``random``, ``secrets``, ``os.urandom`` and ``uuid``;
+    - ``queue``, and the locks, events, thread ids and thread locals of ``threading``;
+    - the event loop of each node, and ``asyncio.to_thread``.
 
-    After ``from datetime import datetime``, however, ``datetime.now`` shows the real time, which is
-    decades away. So ``horde.set_alarm``, ``horde.start_task`` and the functions of ``cron`` raise
-    ``NotSimulated`` for such a date. Write ``import datetime``, or give a delay instead of a date.
-    They recognize a date that is nearer to the real time than to the simulated time, and has two of
-    three signs: it has microseconds, it is within a month of the real time, or the two clocks are
-    more than ten years apart. To use a fixed date, call ``jump_clock`` before you schedule it.
-
-    The simulation replaces these parts of the standard library, so that they follow the virtual
-    clock and the seed:
-
-    - the clocks of ``time``, ``time.sleep``, and the functions that default to now;
-    - ``datetime.datetime.now``, ``utcnow`` and ``today``, and ``datetime.date.today``;
-    - ``random`` with ``Random()`` and ``SystemRandom()``, ``secrets``, ``os.urandom`` and ``uuid``;
-    - the locks, conditions, events, semaphores and barriers of ``threading``, and ``queue``;
-    - ``threading.current_thread``, ``get_ident`` and ``local``. Each thread process and each job of
-      ``blocking`` has its own. The green processes of a node share theirs, and so do its
-      coroutines.
-
-    Each node has an event loop in virtual time. The callbacks that one process schedules run in
-    order, and the seed decides which process comes next, also within one loop. Jobs of ``blocking``
-    and ``asyncio.to_thread`` are simulated processes and take no virtual time. On a real node, a
-    job of ``to_thread`` that waits for otpy raises ``WouldBlockLoop``.
-
-    Sockets, DNS, OS processes, threads, files and ``sqlite3`` raise ``NotSimulated``, with the pid
-    and the stack. ``simulate`` fails even if the code catches that. Imports, tracebacks,
-    ``logging`` and ``sys.log_to_file`` may use files, and other threads are not affected.
+    Sockets, DNS, OS processes, threads, files and ``sqlite3`` raise ``NotSimulated``, and
+    ``simulate`` fails even if your code catches that. Imports and ``logging`` may use files.
 
     A horde's ``store=``, ``election.in_database`` and the ledger of ``Cron`` keep their data in
-    memory, whatever the URL. All nodes share that data, and it survives their restarts. Ledgers in
-    different databases or schemas stay apart. A function that returns the URL is not called, and
-    stands for the first ledger that the simulation uses.
+    memory, whatever the URL. All nodes share that data, and it survives their restarts.
 
-    The simulation does not notice:
+    The simulation cannot replace or notice:
 
-    - a function that was imported from its module earlier, as by ``from time import time`` or
-      ``from datetime import datetime``, and a bound ``random.random``;
+    - a function that was imported from its module earlier, as by ``from time import time``. After
+      ``from datetime import datetime``, ``datetime.now`` shows the real time. Alarms, saved tasks
+      and cron raise ``NotSimulated`` for a date that seems to come from there, so write
+      ``import datetime``, or call ``jump_clock`` before you schedule a fixed date;
     - a lock that was made earlier: a process that waits for it hangs the run;
-    - a ``threading.local`` that was made earlier, or whose class was: all processes share its
-      contents. The same holds for ``_thread.get_ident`` and the thread state of C libraries;
-    - calls without an audit event, such as the environment, ``os.getpid``, ``os.stat``, pipes,
-      ``select.select``, ``signal.sigtimedwait``, the locks of ``multiprocessing``, and the I/O of C
-      libraries;
+    - a ``threading.local`` that was made earlier: all processes share its contents;
+    - calls without an audit event, such as ``os.stat``, pipes and the I/O of C libraries;
     - a data race in plain Python, because processes switch only in calls of otpy.
     """
 

@@ -120,17 +120,8 @@ class SimulationFailed(AssertionError):
         replay: OTPY_SEED=41 pytest tests/test_leader.py::test_one_leader
         timeline: /tmp/otpy-one_leader-41.md
 
-    Here a single fault is enough: a failure of the network in one direction between ``a`` and
-    ``c``, which begins after 17 seconds. The timeline is a file with a chart of the faults,
-    connections and leaders, followed by every event.
-
-    ``seed`` is the seed that failed, and ``picture`` is the file with the run's timeline.
-    ``faults`` lists the faults that are needed for the failure, with their times. A fault is left
-    out if the test fails in the same way without it: with the same type of error, at the same lines
-    of the test.
-
-    otpy runs a failing seed twice. If the second run differs, your code has read a clock or a
-    random number from outside the simulation, and the message says so.
+    ``seed`` is the seed that failed, and ``faults`` lists the faults that are needed, with their
+    times. ``picture`` is the timeline: a file with a chart of the faults, connections and leaders.
     """
 
     def __init__(self, seed: int, faults: Drawn, picture: Path, message: str) -> None:

@@ -24,26 +24,17 @@ class Dns:
     ``basename`` defaults to that of the node itself. The name is looked up every ``interval``
     seconds, by the machine's resolvers, or by the one at ``nameserver`` (an IP address) and
     ``nameserver_port``. A look-up takes at most ``timeout`` seconds. If it fails or the name does
-    not exist, the last result stays valid. DNS need not be trusted, because a node that is dialed
-    must have the cookie and the expected name.
+    not exist, the last result stays valid.
 
     With ``otpy run --discovery dns:NAME:PORT``, give all hosts the same ``--name`` before the
     ``@``, or leave the name out on all of them. For example, nodes with ``--name blue`` and
     ``--name green`` form two clusters, even behind one DNS name.
 
-    Without ``--name``, ``otpy run`` names a node after its module and its process id, as in
-    ``app-4711@10.0.0.5``. That id does not count, so such nodes connect to each other, and to those
-    that are called ``app``. The numbers that ``--nodes`` adds to a name do not count either.
-
     If you combine ``--nodes 2`` with ``dns:app.svc:9100``, the nodes of each host listen on the
-    ports 9100 and 9101, so open both. DNS leads to the first node of each host, and that node
-    introduces the others.
+    ports 9100 and 9101, so open both.
 
     Needs dnspython: ``pip install 'otpy-actors[dns]'``. Raises ``NodeError`` without it, and
     ``BadArgument``.
-
-    Each answer may contain only some of the addresses. After a name was not found, the list of name
-    servers is read again.
     """
 
     def __init__(

@@ -37,9 +37,6 @@ class Gossip:
 
     Raises ``BadArgument``. The start of the node raises ``WeakCookie`` for a short cookie beyond
     loopback, and ``NodeError`` if the address cannot be used here.
-
-    A node that drains is forgotten at once. A replayed packet can at most make a node dial a wrong
-    address until it expires.
     """
 
     def __init__(

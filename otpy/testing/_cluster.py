@@ -72,45 +72,29 @@ class Cluster:
             assert c.call("b", node.list_) == ["c@127.0.0.1"]
 
     Methods accept a node's full name, or the part before its ``@``. Any thread may use ``call`` and
-    ``multicall``. All other methods that change nodes or the network must run on a single thread.
+    ``multicall``, but only one thread may change nodes or the network.
 
-    ``network``: with "mesh", nodes refuse connections from the nodes that they are cut off from,
-    and both sides notice at once. With "netns", each node has its own network namespace, packets
-    are dropped silently, and the nodes notice after ``net_ticktime`` seconds. This needs root and
-    iproute2. ``modules`` are loaded by every node at the start: list those that define the messages
-    between nodes. ``folder`` keeps the logs; without it they are deleted in the end.
+    With ``network="mesh"``, both sides notice a cut at once. With "netns", which needs root and
+    iproute2, packets are dropped silently, and the nodes notice after ``net_ticktime`` seconds.
+    Every node loads ``modules`` at its start, so list those that define your messages. ``folder``
+    keeps the logs, which are otherwise deleted in the end.
 
-    Other options are those of ``start_node`` and apply to every node, such as ``lease_time=1.0``,
-    or ``prevent_overlapping_partitions=False`` for a test that cuts only some pairs of nodes.
+    Other options are those of ``start_node`` and apply to every node, such as ``lease_time=1.0``.
     ``per_node={"c": {"hidden": True}}`` gives single nodes options of their own.
 
-    - ``cookie`` and ``directory`` replace those of the cluster.
-    - ``port`` is that of the first node, and the others count up from it. With "netns" all nodes
-      have this port, because each has its own address.
-    - With ``cluster`` the nodes meet through that database, and the cookie keeps other nodes out.
-      With ``cluster="none"`` each node is a host that reaches no other.
+    - ``port`` is that of the first node, and with "mesh" the others count up from it.
+    - With ``cluster="none"`` each node is a host that reaches no other.
     - ``refused`` names nodes that are cut off from the start, until ``heal``.
-    - Each node gets a copy of the strategies in ``discovery``, so their attributes must be values
-      that can be sent. The node is listed in the directory, but does not look there for others.
-    - In a ``state_dir`` each node has its own directory, which it keeps over ``kill`` and
-      ``restart``.
+    - Each node gets a copy of the strategies in ``discovery``, which must have plain attributes.
+    - In a ``state_dir`` each node has its own directory, which survives ``kill`` and ``restart``.
 
-    The cluster waits only for connections that the nodes open by themselves. So it waits for no
-    ``hidden`` node, and for no node with another cookie.
+    If a node should join late, call ``c.stop("c")`` first, and ``c.restart("c")`` later.
+
+    Each ``call`` runs in a new process, so a supervision tree or an ETS table that the function
+    creates is gone afterwards. Define the function at the top level of a module that the nodes can
+    import.
 
     Raises ``BadArgument``, and ``NotSendable`` for an option that cannot reach the nodes.
-
-    You cannot add a node to a running cluster. If a node should join late, create the cluster with
-    that node and call ``c.stop("c")`` first. Later, ``c.restart("c")`` brings it back, and
-    ``c.start("c", children)`` starts your children on it.
-
-    Each ``call`` runs in a new process, which ends when the function returns. A supervision tree, a
-    subscription or an ETS table that you create in the function is therefore gone afterwards. The
-    nodes look functions up by name, so define them at the top level, and not as lambdas.
-
-    The functions that nodes run must be in a module that they can import, not in a script. The
-    nodes end with the program that started them, even after ``kill -9``. The namespaces of "netns"
-    disappear with them, and the machine's own network is not changed.
     """
 
     def __init__(
@@ -291,11 +275,8 @@ class Cluster:
     ) -> Any:
         """Return the result of ``fn(*args)``, run as a process on a node: ``peer:call``.
 
-        As with ``erpc.call``, ``fn`` is a function of a module, which the node loads. It runs on a
-        thread, as a green process with ``green``, or as a task if it is async. Arguments and result
-        are encoded like messages. Raises ``RemoteError`` with what ``fn`` raised, or with
-        ``("erpc", "noconnection")`` if the node has ended; ``RemoteTimeout``; ``NotSendable``;
-        ``BadArgument``.
+        ``fn`` runs on a thread, as a green process with ``green``, or as a task if it is async.
+        Raises what ``erpc.call`` raises.
         """
         return _value_of(
             self.multicall([node], fn, *args, timeout=in_seconds(timeout), green=green)[0]
@@ -345,8 +326,7 @@ class Cluster:
     ) -> list[Pid]:
         """Run ``start`` on all nodes, or on these, in parallel, and return the pids in order.
 
-        Use it for supervision trees that wait for each other. ``timeout``: seconds. Raises as
-        ``start``.
+        Use it for supervision trees that wait for each other.
         """
         timeout = in_seconds(timeout)
         chosen = self.nodes if nodes is None else nodes
@@ -410,9 +390,7 @@ class Cluster:
     def cut(self, one: str, other: str) -> None:
         """Cut one direction only: what ``one`` sends does not reach ``other``.
 
-        The session between them ends, because it needs both directions. With "mesh" both nodes are
-        notified, and ``one`` keeps trying to connect. With "netns" each node has to detect the loss
-        itself. Raises ``BadArgument``.
+        The session between them ends, because it needs both directions.
         """
         sender, receiver = self.name(one), self.name(other)
         if sender == receiver:
@@ -509,11 +487,7 @@ class Cluster:
         self._running(node).resume(CLUSTER_TIMEOUT)
 
     def kill(self, node: str) -> None:
-        """End a node at once with SIGKILL, even a paused one.
-
-        The method returns when the other nodes have noticed, except those that are paused or cut
-        off from it. It waits up to five seconds for that. Raises ``BadArgument``.
-        """
+        """End a node at once with SIGKILL, and wait up to five seconds for the others to notice."""
         self._running(node).kill()
         self._await_noticed(node)
         self._gone(node)

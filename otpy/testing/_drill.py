@@ -87,9 +87,7 @@ class Drill:
     | ``{store}`` | the ``HOST:PORT`` of a proxy through which the host reaches ``store`` |
 
     For example, with ``env={"OTPY_CLUSTER": "postgresql://app@{store}/shop"}``, the nodes meet
-    through the database, as in production. ``otpy ls`` then needs the database too, and reaches it
-    in the same way as the first running host. With "none" in place of the URL, the hosts stay
-    apart.
+    through the database, as in production.
 
     The methods take hosts by their letters. Their argument ``during`` says how long a fault lasts:
     either a number of seconds, or a function that runs in the meantime. A method that starts nodes

@@ -61,11 +61,8 @@ def record(kind: str, key: object = None, /, **details: Any) -> None:
 def recording(kind: str, key: object = None, /, **details: Any) -> Generator[None]:
     """Record the beginning and the end of a block, as one piece of work. See ``record``.
 
-    A drill can then count work that raised or was killed, and work that overlapped.
-
-    A periodic job has no clients that could count its results. Instead, wrap the job's work in
-    ``recording``, and let the drill watch the records. ``recording`` does nothing outside a drill,
-    so it can stay in your production code::
+    A drill can then count work that raised, was killed or overlapped. Outside a drill, this does
+    nothing, so it can stay in your production code::
 
         import os
         import time
@@ -92,9 +89,6 @@ def recording(kind: str, key: object = None, /, **details: Any) -> Generator[Non
             reports.wait()
             d.kill(reports.records[-1].host, lambda: reports.wait(3))
             reports.count().check(failed=1, pause=15.0)  # the kill may interrupt one report
-
-    The test kills the host that made the latest report, and keeps it down until there have been
-    three more reports. For recorded work, ``check`` also fails if two runs ever overlapped.
     """
     block = secrets.token_hex(8)
     begin = {"kind": kind, "key": key_of(key), "at": clocks.monotonic(), "details": details}

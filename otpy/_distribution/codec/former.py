@@ -50,43 +50,27 @@ def formerly(
     ``order`` lists the fields that the class had, in their order, for values that are written by
     position: keys, and stored values without field names.
 
-    Take extra care with a value that identifies something: a key in a horde's registry, or the name
-    of a process group in ``pg``. otpy compares these values in their encoded form. For example,
-    ``numpy.int64(5)`` and ``5`` are different keys, although Python calls them equal. Before you
-    change a class whose instances are part of a key, list its current fields, as in
-    ``@formerly(order=["region", "id"])``. You can then add and rename fields, but you cannot remove
-    or convert any.
-
-    Raises ``BadArgument``.
+    A key in a horde's registry, or the name of a group in ``pg``, is compared in its encoded form.
+    So before you change a class whose instances are part of a key, list its current fields, as in
+    ``@formerly(order=["region", "id"])``. You can then add and rename fields, but not remove or
+    convert any, and flags must keep their bits.
 
     One kind of data class can become another without a declaration. A field that a value lacks gets
-    its default; without one the value is unreadable. In a Raft state, conversions and default
-    factories must be deterministic. A class in a key is written under its oldest name, and its
-    flags must keep their bits.
+    its default. In a Raft state, conversions and default factories must be deterministic.
 
     A durable server's class may also declare its present name. That tells a horde that the class is
     new, and does not replace a removed class whose states are still saved.
 
-    In Raft, and in the hand-off or specification of a horde's child, an older reader accepts an
-    unknown field only if it has its default. That default must be certain to be always the same,
-    and take at most 200 bytes: a constant, a built-in factory, a lambda of built-in containers such
-    as ``lambda: deque(maxlen=3)``, or a data class with such defaults. In place of any other, such
-    as ``uuid4``, begin with None.
+    In Raft and in a horde, an older node accepts an unknown field only if it has its default. That
+    default must always be the same, like a constant or ``list``, and take at most 200 bytes. In
+    place of a default such as ``uuid4``, begin with None.
 
-    If an unknown field has another value, a durable server does not start on the older node, and
-    its caller gets ``StartError``. A server that moves with its state waits for a newer node, and a
-    Raft member stops.
+    If a node cannot read a value, it has usually not imported one of its classes. The error names
+    the class and the field. A call fails with the reason ``("unreadable", why)``, and a plain
+    message or a cast is dropped and logged. A durable server does not start, and a Raft member
+    stops. A horde, a presence or a stage skips the value, or holds it back until it can be read.
 
-    The usual reason why a node cannot read a value is that it has not imported one of its classes.
-    A ``lazy import`` counts only once you have used it. The error names the class and the field,
-    and other messages and the connection are not affected. A call fails with the reason
-    ``("unreadable", why)``, and a plain message or a cast is dropped and logged. A horde, a
-    presence or a stage skips the value, or holds it back until it can be read. A Raft member stops
-    and says why.
-
-    An unreadable value that otpy keeps is read again once its module has been imported. If it is
-    the result of a remote task or an exit reason, the reason becomes ``("unreadable", why)``.
-    Values that were stored by position need ``order`` for every change but new fields at the end.
+    Raises ``BadArgument``.
     """
     names = _strings("name", name)
     changes = Changes(

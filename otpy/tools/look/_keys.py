@@ -44,12 +44,9 @@ ISO 8601, and durations seconds. A dict whose keys do not become distinct string
 pairs. A row that cannot be read has an "error" and no "state", and the exit code is then 1.
 An export is not a backup: states may change while it runs, and otpy cannot import it.
 
---refresh-rows does what horde.refresh_rows does. It starts no server, and you can interrupt it and
-run it again. It lists the keys whose rows could not be written, each with the cause. It also lists
-rows that belong to no saved server, but leaves them alone. You see the first ten entries of each
-list, or all entries with --json. It exits with 1 if a row cannot be written, or if a node of the
-horde still runs code without the Row. The command cannot tell two versions of your function apart,
-so it is up to you to wait for the end of a deploy.
+--refresh-rows does what horde.refresh_rows does, and you can interrupt it and run it again. It
+exits with 1 if a row cannot be written, or if a node still runs code without the Row. It cannot
+tell two versions of your function apart, so wait for the end of a deploy.
 """
 
 

@@ -29,10 +29,9 @@ EPILOG = """\
 Without --node, the command uses the nodes of this user on this machine. The cookie comes
 from OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
 
-If all of those nodes run with --discovery, you see their whole cluster, including the nodes on
-other machines. If only some of them do, you see the nodes that find each other locally. To look
-at one of the others, give its name, as in --node app@10.0.0.5. In a Kubernetes pod without a
-writable /tmp, set OTPY_NODE to app@$(POD_IP):9100 in the manifest.
+If all of those nodes run with --discovery, you see their whole cluster. If only some of them do,
+name one of these, as in --node app@10.0.0.5. In a Kubernetes pod without a writable /tmp, set
+OTPY_NODE to app@$(POD_IP):9100 in the manifest.
 
 With OTPY_CLUSTER, the command uses the nodes that are listed in that database, under
 OTPY_CLUSTER_NAME. They connect back to the command: at OTPY_HOST, and at the first free port

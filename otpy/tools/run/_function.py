@@ -27,26 +27,19 @@ def run(children: Any, **options: Any) -> NoReturn:
     This is the command ``otpy run`` as a function. ``children`` is a list of children, a
     ``Supervisor`` or ``Application`` class, or a function that returns one of these.
 
-    The options are those of ``otpy run --help``. For example, ``--min-nodes 2`` becomes
-    ``min_nodes=2``. An option that you leave out comes from its environment variable, such as
-    ``OTPY_MIN_NODES``, and never from ``sys.argv``. You can also pass ``cluster`` in place of
-    ``OTPY_CLUSTER``. Besides text, ``cluster``, ``discovery`` and ``beam`` accept the same objects
-    as in ``start_node``. If your script has configured ``logging``, otpy keeps your configuration,
-    unless an option or a variable sets the log's level or format.
+    The options are those of ``otpy run --help``: ``--min-nodes 2`` becomes ``min_nodes=2``. An
+    option that you leave out comes from its environment variable. ``cluster``, ``discovery`` and
+    ``beam`` also accept the same objects as in ``start_node``. If your script has configured
+    ``logging``, otpy keeps your configuration, unless you set the log's level or format.
 
     Call this function on the main thread, outside an event loop. It never returns, but raises
-    ``SystemExit`` with the command's exit code: for example, 0 after a graceful stop and 2 for a
-    wrong option. The children have ``shutdown`` seconds to stop, 8 by default. Closing the terminal
-    stops them too, unless the program runs under ``nohup`` or you handle SIGHUP yourself. The same
-    holds for the command.
-
-    Unlike the command, this function starts no second OS process. It therefore cannot run several
+    ``SystemExit`` with the command's exit code. Unlike the command, it cannot run several
     ``--nodes``, or enforce the deadline of a stop while C code holds the interpreter's lock.
 
-    A script has no module name, because Python calls it ``__main__``. A class that the script
-    defines therefore cannot serve as a name, as in ``Global(Reminders)``. And if the script is
-    inside a package, cron chooses a different default ledger than it does under the command. To
-    avoid both problems, start the file as a module, as in ``python -m reminders``.
+    A class that a script defines cannot serve as a name, as in ``Global(Reminders)``, because
+    Python calls the script's module ``__main__``. And if the script is inside a package, cron
+    chooses a different default ledger than it does under the command. To avoid both problems, start
+    the file as a module, as in ``python -m reminders``.
     """
     if _loading.IMPORTING.active:  # an isolated child is importing the script in its own OS process
         raise _loading.Unguarded("it calls otpy.run")

@@ -62,34 +62,25 @@ The program finds the fencing token in OTPY_TOKEN. If it exits, even with code 0
 again after a pause, and another copy may take over meanwhile. In a stop it gets its stop signal
 once, and is killed when --shutdown is over. If the lease is lost, it has half a second at most.
 
-After a stop that had to kill the program, the successor starts when the lease has expired at the
-latest. A program that crashes or fails during its stop is logged, but without --once it does not
-change otpy's exit code. If the program keeps failing, otpy ls and /problemz report a problem.
+If the program keeps failing, otpy ls and /problemz report a problem.
 
-Write a signal as INT, SIGINT, int or 2. OTPY_FORWARD takes several, with blanks or commas between
-them. You cannot forward SIGTERM, or a signal that the system or otpy needs, such as SIGKILL,
-SIGCHLD or SIGSEGV. A signal is forwarded even under nohup, and is dropped while no program runs,
-so you can send a reload to every host. Unless you forward it, SIGHUP stops otpy. If you forward
-SIGINT, Ctrl-C no longer stops otpy. A shell script without exec dies of a forwarded SIGHUP.
+Write a signal as INT, SIGINT or 2. OTPY_FORWARD takes several, with blanks or commas between them.
+You cannot forward SIGTERM, or a signal that the system or otpy needs. A forwarded signal no longer
+stops otpy, and is dropped while no program runs, so you can send a reload to every host.
 
-You can change --ttl in a rolling deploy, but give all hosts the same value in the end. After a
-restart of Redis, a host waits only for its own --ttl, and could start beside a leader with a longer
-one. Behind a pooler, a follower does not hear that the leader has released its lease, so with a
-long --ttl, give OTPY_ELECTION the URL of the database itself.
+Give all hosts the same --ttl: after a restart of Redis, a host waits only for its own, and could
+start beside a leader with a longer one. Behind a pooler, a follower does not hear that the leader
+has released its lease, so with a long --ttl, use the URL of the database itself.
 
 With --once, the exit code is the program's, or 128+N if signal N has killed it. If the program
 has not finished, the code is never 0: it is 128+N if signal N has stopped otpy, 4 if that stop
-had to kill the program, 3 if the program cannot be started, and 1 if the lease is lost. The
-command then runs a single node, so it refuses --nodes and ignores OTPY_NODES.
+had to kill the program, 3 if the program cannot be started, and 1 if the lease is lost.
 
---once waits for its turn without a limit, also while the database is down. You can put timeout 600
-in front of the command, but that also interrupts a program that is still running. An interrupted
-program is not started again. Unlike election.once, --once takes no lock in the database, so a
-statement of a killed program may run on beside the next host's program.
+--once waits for its turn without a limit, also while the database is down, and does not start an
+interrupted program again. Unlike election.once, it takes no lock in the database, so a statement
+of a killed program may run on beside the next host's program.
 
-Only this command reads OTPY_STOP_SIGNAL, OTPY_FORWARD, OTPY_TTL and OTPY_ONCE, and its program
-does not inherit them. The other signals, exit codes and variables are those of otpy run.
---lease-time has no effect on the election.
+The other signals, exit codes and variables are those of otpy run.
 """
 
 

@@ -66,10 +66,6 @@ killed 2 s before --shutdown is over, so that the others have time to stop.
 With --nodes, a node that dies is restarted after a second. If one dies more than 3 times in a
 row, each time within 5 s of its start, all nodes stop with exit code 1.
 
-Whitespace around values is ignored, fixed words such as info are case-insensitive, and ~ in a
-path is the home directory. In the JSON log, a key of extra= that the record already has gets
-the prefix extra_.
-
 For a cluster on several hosts, set OTPY_CLUSTER to the URL of a PostgreSQL or MySQL database.
 The nodes then need no --name, --port or --discovery, but they do need the same OTPY_COOKIE.
 Where the hosts cannot reach each other, set OTPY_CLUSTER=none.
