@@ -95,7 +95,7 @@ class Listener:
         except OSError as error:
             self._give_up(error)
         else:
-            link.control(handshake.offer(self.offer))
+            link.control(handshake.frame(b"U", self.offer))
             self.wire.later(self.wire.handshake_timeout, self._expire)
 
     def _poll(self, sock: socket.socket, read: Callable[[socket.socket], None]) -> None:
@@ -213,7 +213,7 @@ class Readers:
     def take_offer(self, rid: bytes, data: bytes) -> None:
         """Connect to the socket that a link offers, unless there is a proxy in between."""
         offer = handshake.read(data, handshake.Offer)
-        if isinstance(offer, str) or not packet_sockets.ARE_SUPPORTED:
+        if not packet_sockets.ARE_SUPPORTED:
             return
         self.close(rid)  # a new offer means that any earlier offer of this link has expired
         if Ends(offer.ends.remote, offer.ends.local) in self.wire.refusals.connections.values():

@@ -42,18 +42,16 @@ class Exits:
 
     def announce(self, ended: Creation) -> None:
         """Handle an exit that the local kernel has reported, and notify the other peers."""
+        frame = handshake.frame(b"E", handshake.Exited(ended.node, ended.started, ended.bits))
         for peer in list(self.mesh.connected.values()):
             if peer.in_creation != ended:
-                peer.control(handshake.exited(ended))
+                peer.control(frame)
         self._learn(ended)
 
-    def on_frame(self, sender: Connection, data: bytes) -> None:
+    def on_frame(self, data: bytes) -> None:
         """Handle an E frame, without its first byte."""
         heard = handshake.read(data, handshake.Exited)
-        if isinstance(heard, str):
-            LOG.warning("%s sent no proper frame b'E': %s", sender.name, heard)
-        else:
-            self._learn(Creation(heard.started, heard.name, heard.bits))
+        self._learn(Creation(heard.started, heard.name, heard.bits))
 
     def _learn(self, ended: Creation) -> None:
         connection = self.mesh.connections.get(ended.node)

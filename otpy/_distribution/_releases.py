@@ -83,7 +83,7 @@ class Releases:
         why = self._too_old(hello.name, version)
         if hello.release:
             mine = handshake.Conflict(why, mesh.node.creation.started, mesh.hidden)
-            mesh.wire.answer(rid, handshake.conflict(mine))
+            mesh.wire.answer(rid, handshake.frame(b"C", mine))
         else:
             mesh.wire.answer(rid, b"R" + why.encode())
         self.on_conflict(hello.name, handshake.Conflict(why, hello.started, hello.hidden))

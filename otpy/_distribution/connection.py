@@ -148,21 +148,7 @@ class Connection:
         self.session = Session(link.rid)
         if self.in_id is not None and self.in_creation is not None:
             self.session.hello(self.in_id, self.in_creation, self.clock.now())
-        mesh = self.mesh
-        link.control(
-            handshake.hello(
-                self.node.creation,
-                mesh.address,
-                self.name,
-                mesh.hidden,
-                mesh.inspects,
-                self.node.delivery.remote_limits.has_limits,
-                mesh.named.base_name,
-                serves=mesh.serves,
-                starts=mesh.listing is not None and mesh.listing.is_starting,
-                os_process=self.wire.exit_watch.identity,
-            )
-        )
+        link.control(self.mesh.hello(self.name))
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
         self.wire.later(ACCEPT_TIME, lambda: self._make_room(link))
 
@@ -303,7 +289,7 @@ class Connection:
             self._forget_in()  # the other node closes that link, so it gets no answer
             self._on_goodbye(data[1:])
         elif kind == b"E":
-            self.mesh.exits.on_frame(self, data[1:])
+            self.mesh.exits.on_frame(data[1:])
         elif kind == b"U" and self.wire.readers is not None:
             self.wire.readers.take_offer(rid, data[1:])
         elif kind == b"X" and self.wire.readers is not None:
@@ -325,7 +311,8 @@ class Connection:
         self.understood = hello.understood
         self.may_be_too_old = not (hello.release or self.hidden)
         self.mesh.by_rid[rid] = self
-        self.wire.answer(rid, handshake.ack(rid, self.node.creation))
+        me = self.node.creation
+        self.wire.answer(rid, handshake.frame(b"A", handshake.Ack(rid, me.started, me.bits)))
         if self.session is not None:
             self._carry_out(self.session.hello(rid, hello.creation, self.clock.now()))
         if self.retrying:
@@ -344,36 +331,25 @@ class Connection:
             return False
         return self.link_address.rpartition(":")[2] != self.address.rpartition(":")[2]
 
-    def on_reply(self, data: bytes) -> None:
-        """Handle an answer on this node's link."""
+    def on_reply(self, kind: bytes, data: bytes) -> None:
+        """Handle an answer on this node's link. Raises ``Malformed``."""
         if self.session is None:
             return
-        if data[:1] == b"A":
-            ack = handshake.read(data[1:], handshake.Ack)
-            if isinstance(ack, str):
-                self.end("malformed")
-                return
+        if kind == b"A":
+            ack = handshake.read(data, handshake.Ack)
             creation = Creation(ack.started, self.name, ack.bits)
             self._carry_out(self.session.ack(ack.rid, creation, self.clock.now()))
-        elif data[:1] == b"I":
-            other = handshake.read(data[1:], Named)
-            if isinstance(other, str):
-                self.end("malformed")
-            else:
-                self._on_other_node(other)
-        elif data[:1] == b"C":
-            conflict = handshake.read(data[1:], handshake.Conflict)
-            if isinstance(conflict, str):
-                self.end("malformed")
-            else:
-                self.mesh.releases.on_conflict(self.name, conflict)
-        elif data[:1] == b"R":
+        elif kind == b"I":
+            self._on_other_node(handshake.read(data, Named))
+        elif kind == b"C":
+            self.mesh.releases.on_conflict(self.name, handshake.read(data, handshake.Conflict))
+        elif kind == b"R":
             self.end("refused")
-            self._complain(f"refused: {data[1:].decode(errors='replace')}")
-        elif data[:1] == b"B":
+            self._complain(f"refused: {data.decode(errors='replace')}")
+        elif kind == b"B":
             self._read_rest()
             if self.link is not None:
-                self._on_goodbye(data[1:])
+                self._on_goodbye(data)
 
     def _read_rest(self) -> None:
         """Deliver what is left in the other node's Unix socket. That may end the session."""
@@ -411,9 +387,10 @@ class Connection:
     def _on_goodbye(self, data: bytes) -> None:
         for_good = False
         if data:
-            goodbye = handshake.read(data, handshake.Goodbye)
-            if isinstance(goodbye, str):
-                LOG.warning("%s sent no proper goodbye: %s", self.name, goodbye)
+            try:
+                goodbye = handshake.read(data, handshake.Goodbye)
+            except handshake.Malformed as error:
+                LOG.warning("%s sent no proper goodbye: %s", self.name, error)
             else:
                 incarnation = Creation(goodbye.started, self.name, goodbye.bits)
                 self.mesh.dialing.goodbye(incarnation, self.clock.now())

@@ -35,14 +35,11 @@ from typing import Any, cast
 
 import msgspec
 
-from otpy import __version__
 from otpy._distribution._machines.base_names import Named
-from otpy._distribution._machines.session import PROTOCOL
-from otpy._runtime.remote_limits import HAS_LIMITS
-from otpy._runtime.view import NodeView
 from otpy._system.sockets import Ends
 from otpy.terms.pid import Creation
 
+PROTOCOL = 1
 # A node of 0.9 takes a peer that lacks one of these words for an older one, so all must be sent.
 UNDERSTOOD = (
     *("zones", "values 2", "gaps", "unhandled", "drain", "digests", "$mailbox_limits"),
@@ -98,43 +95,6 @@ _decode_list = msgspec.msgpack.Decoder(list[Any]).decode
 _decode_hello = msgspec.msgpack.Decoder(Hello).decode
 
 
-def hello(
-    me: Creation,
-    address: str,
-    wanted: str,
-    hidden: bool = False,
-    inspects: bool = False,
-    has_limits: bool = False,
-    base_name: str = "",
-    *,
-    serves: bool = False,
-    starts: bool = False,
-    os_process: str = "",
-) -> bytes:
-    """The H frame that node ``me`` sends to ``wanted``."""
-    understood: tuple[str, ...] = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
-    if has_limits:
-        understood += (HAS_LIMITS,)
-    if serves:
-        understood += (SERVES,)
-    if starts:
-        understood += (STARTS,)
-    words = Hello(
-        PROTOCOL,
-        me.node,
-        me.started,
-        me.bits,
-        address,
-        wanted,
-        hidden,
-        understood,
-        base_name,
-        os_process,
-        __version__,
-    )
-    return b"H" + msgspec.msgpack.encode(words)
-
-
 def read_hello(data: bytes, me: str, barred_start: int | None = None) -> Hello | Refusal:
     """Decode an H frame at node ``me``. A node that started at ``barred_start`` is refused."""
     try:
@@ -159,11 +119,6 @@ def wrong_node(name: str, wanted: str) -> str:
     return f"this is {name}, not {wanted}"
 
 
-def identity(me: Named) -> bytes:
-    """The I frame."""
-    return b"I" + msgspec.msgpack.encode(me)
-
-
 class Conflict(msgspec.Struct, frozen=True, array_like=True):
     """The content of a C frame: why a node refuses a release, its start, and if it is hidden."""
 
@@ -172,26 +127,11 @@ class Conflict(msgspec.Struct, frozen=True, array_like=True):
     hidden: bool
 
 
-def conflict(content: Conflict) -> bytes:
-    """The C frame."""
-    return b"C" + msgspec.msgpack.encode(content)
-
-
-def ack(rid: bytes, me: Creation) -> bytes:
-    """The A frame that answers the hello of connection ``rid``."""
-    return b"A" + msgspec.msgpack.encode(Ack(rid, me.started, me.bits))
-
-
 class Goodbye(msgspec.Struct, frozen=True, array_like=True):
     """The content of a B frame from a node that drains: the incarnation of that node."""
 
     started: int
     bits: int
-
-
-def goodbye(me: Creation | None) -> bytes:
-    """The B frame, with the incarnation of the sending node if it drains."""
-    return b"B" if me is None else b"B" + msgspec.msgpack.encode(Goodbye(me.started, me.bits))
 
 
 class Exited(msgspec.Struct, frozen=True, array_like=True):
@@ -202,31 +142,6 @@ class Exited(msgspec.Struct, frozen=True, array_like=True):
     bits: int
 
 
-def exited(ended: Creation) -> bytes:
-    """The E frame."""
-    return b"E" + msgspec.msgpack.encode(Exited(ended.node, ended.started, ended.bits))
-
-
-def members(named: Members) -> bytes:
-    """The M frame."""
-    return b"M" + msgspec.msgpack.encode(named)
-
-
-def reachable(names: Reachable | None) -> bytes:
-    """The V frame; ``names`` is None for a node that drains."""
-    return b"V" if names is None else b"V" + msgspec.msgpack.encode(names)
-
-
-def known(digests: Known) -> bytes:
-    """The N frame."""
-    return b"N" + msgspec.msgpack.encode(digests)
-
-
-def summary(digest: int) -> bytes:
-    """The S frame."""
-    return b"S" + msgspec.msgpack.encode(digest)
-
-
 class Answer(msgspec.Struct, frozen=True, array_like=True):
     """The content of a W frame: the nodes to which a node is connected."""
 
@@ -234,17 +149,6 @@ class Answer(msgspec.Struct, frozen=True, array_like=True):
     hidden: bool
     visible: list[str]
     concealed: list[str]
-
-
-def question(number: int) -> bytes:
-    """The Q frame."""
-    return b"Q" + msgspec.msgpack.encode(number)
-
-
-def answer(number: int, view: NodeView) -> bytes:
-    """The W frame that answers question ``number``."""
-    words = Answer(number, view.hidden, view.visible, view.concealed)
-    return b"W" + msgspec.msgpack.encode(words)
 
 
 class Offer(msgspec.Struct, frozen=True, array_like=True):
@@ -259,31 +163,23 @@ class Offer(msgspec.Struct, frozen=True, array_like=True):
     ends: Ends
 
 
-def offer(words: Offer) -> bytes:
-    """The U frame."""
-    return b"U" + msgspec.msgpack.encode(words)
-
-
-_KINDS: tuple[Any, ...] = (
-    Ack,
-    Conflict,
-    Goodbye,
-    Exited,
-    Members,
-    Reachable,
-    Known,
-    Answer,
-    Named,
-    Offer,
-    int,
-)
+_KINDS: Any = (Ack, Conflict, Goodbye, Exited, Members, Reachable, Known, Answer, Named, Offer, int)
 _DECODERS: dict[Any, Any] = {kind: msgspec.msgpack.Decoder(kind) for kind in _KINDS}
 
 
-def read[T](data: bytes, kind: type[T]) -> T | str:
-    """Decode a frame without its first byte, or return the reason why it cannot be read."""
+class Malformed(Exception):
+    """A control frame cannot be read."""
+
+
+def frame(kind: bytes, content: object) -> bytes:
+    """Return a control frame. ``kind`` is its letter in the table above."""
+    return kind + msgspec.msgpack.encode(content)
+
+
+def read[T](data: bytes, kind: type[T]) -> T:
+    """Decode a frame without its first byte. Raises ``Malformed``."""
     decoder = _DECODERS[kind]
     try:
         return cast("T", decoder.decode(data))
-    except Exception as error:  # noqa: BLE001 - bytes from the network may raise anything
-        return f"{type(error).__name__}: {error}"  # deep nesting is a RecursionError
+    except Exception as error:  # noqa: BLE001 - deep nesting is a RecursionError, for example
+        raise Malformed(f"{type(error).__name__}: {error}") from None

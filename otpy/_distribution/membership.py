@@ -18,6 +18,7 @@ Everything runs on the I/O thread.
 
 import itertools
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -60,7 +61,7 @@ class Membership:
         self.digests = Digests()
         self.announced: list[str] | None = None  # the reachable nodes, as the peers know them
         self.reported: dict[str, bytes] = {}  # the last V or S frame in each peer's session
-        self.early: dict[str, list[tuple[bytes, bytes]]] = {}  # frames that wait for a session
+        self.early: dict[str, list[Callable[[], None]]] = {}  # frames that wait for a session
         self.report_due = self.questions_due = False
         self.leaving = False
         self.was_script = False  # whether this node counted as a script in its latest report
@@ -88,10 +89,10 @@ class Membership:
         Both nodes know by now whether the connection is hidden.
         """
         if not connection.hidden:
-            connection.control(handshake.known(self._known(connection)))
+            connection.control(handshake.frame(b"N", self._known(connection)))
             self._rejoin(self.overlaps.up(incarnation))
-        for kind, data in self.early.pop(connection.name, ()):
-            self._handle(connection, kind, data)
+        for handle in self.early.pop(connection.name, ()):
+            handle()
 
     def link_closed(self, connection: Connection) -> None:
         """Handle the end of a session, or of an attempt at one."""
@@ -105,36 +106,33 @@ class Membership:
         self._rejoin(self.overlaps.down(connection.name))
 
     def on_frame(self, connection: Connection, kind: bytes, data: bytes) -> None:
-        """Handle a frame of the table above, without its first byte. Ignore any other ``kind``.
-
-        An unreadable frame is logged.
-        """
-        if kind in (b"N", b"S", b"V") and connection.name not in self.connected:
-            # The session has begun for the peer a moment earlier than for this node.
-            self.early.setdefault(connection.name, []).append((kind, data))
-        else:
-            self._handle(connection, kind, data)
-
-    def _handle(self, connection: Connection, kind: bytes, data: bytes) -> None:
-        wrong: str | None = None
+        """Handle a frame of the table above, and ignore any other. Raises ``Malformed``."""
         if kind == b"M":
-            wrong = self._on_members(data)
+            self._on_members(handshake.read(data, handshake.Members))
         elif kind == b"V":
-            wrong = self._on_reachable(connection, data)
+            names = handshake.read(data, handshake.Reachable) if data else None
+            self._in_session(connection, self._on_reachable, names)
         elif kind == b"N":
-            wrong = self._on_known(connection, data)
+            self._in_session(connection, self._on_known, handshake.read(data, handshake.Known))
         elif kind == b"S":
-            wrong = self._on_summary(connection, data)
+            self._in_session(connection, self._on_summary, handshake.read(data, int))
         elif kind == b"L":
-            connection.control(handshake.reachable(self.announced))
+            connection.control(self._reachable_frame())
         elif kind == b"Q":
-            wrong = self.views.on_question(connection, data)
+            self.views.on_question(connection, handshake.read(data, int))
         elif kind == b"W":
-            wrong = self.views.on_answer(connection, data)
+            self.views.on_answer(connection, handshake.read(data, handshake.Answer))
         elif kind in (b"K", b"Y"):
             self._on_key(connection, kind, data)
-        if wrong is not None:
-            LOG.warning("%s sent no proper frame %r: %s", connection.name, kind, wrong)
+
+    def _in_session[T](
+        self, connection: Connection, handle: Callable[[Connection, T], None], content: T
+    ) -> None:
+        """Handle a frame once the session is up, which for the peer may be a moment earlier."""
+        if connection.name in self.connected:
+            handle(connection, content)
+        else:
+            self.early.setdefault(connection.name, []).append(partial(handle, connection, content))
 
     # Other nodes.
 
@@ -155,7 +153,7 @@ class Membership:
     def _send_members_to_all(self) -> None:
         self.wire.later(self.mesh.timings.members_interval, self._send_members_to_all)
         visible = self._visible()
-        frame = handshake.known([self._digest(visible)])
+        frame = handshake.frame(b"N", [self._digest(visible)])
         for connection in visible:
             connection.control(frame)
 
@@ -167,7 +165,7 @@ class Membership:
             (other.name, other.address) for other in self._visible() if other is not connection
         ]
         if others:
-            connection.control(handshake.members(others))
+            connection.control(handshake.frame(b"M", others))
 
     def _known(self, peer: Connection) -> list[int]:
         """Return the digests of the connected nodes, without and with those being dialed."""
@@ -180,22 +178,14 @@ class Membership:
         me = f"{self.node.name} {self.mesh.address}"
         return digest_of({me, *(f"{other.name} {other.address}" for other in others)})
 
-    def _on_known(self, connection: Connection, data: bytes) -> str | None:
-        known = handshake.read(data, handshake.Known)
-        if isinstance(known, str):
-            return known
+    def _on_known(self, connection: Connection, known: handshake.Known) -> None:
         if set(known).isdisjoint(self._known(connection)):
             self._send_members(connection)
-        return None
 
-    def _on_members(self, data: bytes) -> str | None:
-        members = handshake.read(data, handshake.Members)
-        if isinstance(members, str):
-            return members
+    def _on_members(self, members: handshake.Members) -> None:
         for name, address in members:
             self.mesh.seek(name, address)
         self.mesh.handshakes.prefer([name for name, _ in members])
-        return None
 
     # Overlapping partitions.
 
@@ -225,35 +215,30 @@ class Membership:
         reports = self.digests.announce([self.node.name, *reachable])
         self.was_script = self._is_script()
         self.announced = None if self.leaving or self.was_script else reachable
-        frame = handshake.reachable(self.announced)
+        frame = self._reachable_frame()
         if self.digests.own is not None and self.announced is not None:
-            frame = handshake.summary(self.digests.own)
+            frame = handshake.frame(b"S", self.digests.own)
         for connection in self._visible():
             if self.reported.get(connection.name) != frame:
                 self.reported[connection.name] = frame
                 connection.control(frame)
         self._take(reports)
 
-    def _on_reachable(self, connection: Connection, data: bytes) -> str | None:
-        reported = handshake.read(data, handshake.Reachable) if data else None
-        if isinstance(reported, str):
-            return reported
+    def _reachable_frame(self) -> bytes:
+        return b"V" if self.announced is None else handshake.frame(b"V", self.announced)
+
+    def _on_reachable(self, connection: Connection, names: handshake.Reachable | None) -> None:
         if self.settle is None:
-            return None
-        if reported is None:
+            return
+        if names is None:
             self.digests.forget(connection.name)
             self._rejoin(self.overlaps.on_report(connection.name, None), changed=False)
         else:
-            self._take(self.digests.on_list(connection.name, reported))
-        return None
+            self._take(self.digests.on_list(connection.name, names))
 
-    def _on_summary(self, connection: Connection, data: bytes) -> str | None:
-        digest = handshake.read(data, int)
-        if isinstance(digest, str):
-            return digest
+    def _on_summary(self, connection: Connection, digest: int) -> None:
         if self.settle is not None:
             self._take(self.digests.on_digest(connection.name, digest))
-        return None
 
     def _take(self, reports: list[Report]) -> None:
         for peer, view in reports:
@@ -359,39 +344,32 @@ class Views:
             asked = self.asked[number] = PendingView(dict.fromkeys(self.connected), done)
             asked.answers[name] = self.here()
             for connection in self.connected.values():
-                connection.control(handshake.question(number))
+                connection.control(handshake.frame(b"Q", number))
             self.wire.later(seconds, lambda: self._finish(number))
             self._finish_if_answered(number)
 
         self.wire.soon(begin)
 
-    def on_question(self, connection: Connection, data: bytes) -> str | None:
-        """Answer a Q frame. Return the reason if it cannot be read, else None."""
-        number = handshake.read(data, int)
-        if isinstance(number, str):
-            return number
-        connection.control(handshake.answer(number, self.here()))
-        return None
+    def on_question(self, connection: Connection, number: int) -> None:
+        view = self.here()
+        answer = handshake.Answer(number, view.hidden, view.visible, view.concealed)
+        connection.control(handshake.frame(b"W", answer))
 
-    def on_answer(self, connection: Connection, data: bytes) -> str | None:
-        """Store the answer in a W frame. Return the reason if it cannot be read, else None."""
-        heard = handshake.read(data, handshake.Answer)
-        if isinstance(heard, str):
-            return heard
-        asked = self.asked.get(heard.number)
-        if asked is not None and connection.name in asked.missing:
-            del asked.missing[connection.name]
-            asked.answers[connection.name] = NodeView(heard.hidden, heard.visible, heard.concealed)
-            self._finish_if_answered(heard.number)
-        return None
+    def on_answer(self, connection: Connection, heard: handshake.Answer) -> None:
+        view = NodeView(heard.hidden, heard.visible, heard.concealed)
+        self._note(heard.number, connection.name, view)
 
     def went_down(self, connection: Connection) -> None:
         """Stop waiting for the answers of a peer, because its session has ended."""
-        for number, asked in list(self.asked.items()):
-            if connection.name in asked.missing:
-                del asked.missing[connection.name]
-                asked.answers[connection.name] = None
-                self._finish_if_answered(number)
+        for number in list(self.asked):
+            self._note(number, connection.name, None)
+
+    def _note(self, number: int, name: str, view: NodeView | None) -> None:
+        asked = self.asked.get(number)
+        if asked is not None and name in asked.missing:
+            del asked.missing[name]
+            asked.answers[name] = view
+            self._finish_if_answered(number)
 
     def _finish_if_answered(self, number: int) -> None:
         if not self.asked[number].missing:

@@ -16,6 +16,7 @@ import os
 import threading
 from collections.abc import Callable
 
+from otpy import __version__
 from otpy._distribution import handshake
 from otpy._distribution._exits import Exits
 from otpy._distribution._listing import Listing
@@ -34,6 +35,7 @@ from otpy._runtime.connections import is_of
 from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._runtime.ports import NodeType
+from otpy._runtime.remote_limits import HAS_LIMITS
 from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.signals import Signal
 
@@ -445,7 +447,10 @@ class Mesh:
         elif connection is None:
             self.wire.answer(rid, b"B")
         else:
-            connection.on_inbound(rid, kind, data)
+            try:
+                connection.on_inbound(rid, kind, data)
+            except handshake.Malformed as error:
+                LOG.warning("%s sent no proper frame %r: %s", connection.name, kind, error)
 
     def _on_hello(self, rid: bytes, data: bytes) -> None:
         hello = handshake.read_hello(data, self.node.name, self.routing.barred_start)
@@ -458,9 +463,36 @@ class Mesh:
             self.exits.on_hello(hello)
             self._connection(hello.name, hello.address).on_hello(rid, hello)
 
+    def hello(self, wanted: str) -> bytes:
+        """The frame that opens a link to the node ``wanted``."""
+        me = self.node.creation
+        facts = {
+            handshake.INSPECTS: self.inspects,
+            HAS_LIMITS: self.node.delivery.remote_limits.has_limits,
+            handshake.SERVES: self.serves,
+            handshake.STARTS: self.listing is not None and self.listing.is_starting,
+        }
+        hello = handshake.Hello(
+            handshake.PROTOCOL,
+            me.node,
+            me.started,
+            me.bits,
+            self.address,
+            wanted,
+            self.hidden,
+            (*handshake.UNDERSTOOD, *(word for word, applies in facts.items() if applies)),
+            self.named.base_name,
+            self.wire.exit_watch.identity,
+            __version__,
+        )
+        return handshake.frame(b"H", hello)
+
     def goodbye(self) -> bytes:
         """The frame that refuses a link or ends a session."""
-        return handshake.goodbye(self.node.creation if self.dialing.draining else None)
+        if not self.dialing.draining:
+            return b"B"
+        me = self.node.creation
+        return handshake.frame(b"B", handshake.Goodbye(me.started, me.bits))
 
     def _turn_away(self, rid: bytes, refusal: handshake.Refusal) -> None:
         hello = refusal.misdirected
@@ -468,7 +500,7 @@ class Mesh:
             own.reached_itself()
             return
         if hello is not None:
-            self.wire.answer(rid, handshake.identity(self.named))
+            self.wire.answer(rid, handshake.frame(b"I", self.named))
         else:
             self.wire.answer(rid, b"R" + refusal.why.encode())
         if hello is not None and self.named.is_namesake(Named(hello.name, hello.base_name)):
@@ -491,7 +523,10 @@ class Mesh:
         """Handle an answer on a link that this node opened."""
         connection = self._with(link)
         if connection is not None:
-            connection.on_reply(data)
+            try:
+                connection.on_reply(data[:1], data[1:])
+            except handshake.Malformed:
+                connection.end("malformed")
 
     def on_refusal(self, hosts: str, count: int, why: str) -> None:
         """Report refused connections."""

@@ -136,7 +136,7 @@ def test_what_is_no_question_and_no_answer_does_no_harm(
     cluster.start("ab")
     link = cluster.meshes["a"].connected[B].link
     assert link is not None
-    late: list[bytes] = [handshake.answer(77, sight(A))]
+    late: list[bytes] = [handshake.frame(b"W", handshake.Answer(77, False, [A], []))]
     for frame in (b"Q\xc1", b"Wno", b"V\x01", b"M\x01", *late):
         link.control(frame)
     with cluster.nodes["a"].attached():

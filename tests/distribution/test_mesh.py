@@ -16,9 +16,9 @@ import msgspec
 import pytest
 
 from otpy._distribution._machines.dialing import Entry
-from otpy._distribution._machines.session import PROTOCOL
 from otpy._distribution.connection import Connection
 from otpy._distribution.directory import Directory
+from otpy._distribution.handshake import PROTOCOL
 from otpy._distribution.start import MeshOptions, open_mesh
 from otpy._distribution.transport import Timings
 from otpy._distribution.zeromq import BUSY, SHUT_OUT, ZeroLink

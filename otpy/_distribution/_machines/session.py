@@ -20,7 +20,6 @@ import msgspec
 
 from otpy.terms.pid import Creation
 
-PROTOCOL = 1
 Frame = bytes | memoryview
 
 

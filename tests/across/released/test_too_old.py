@@ -52,8 +52,8 @@ app = wsgi.Lifespan(lambda environ, respond: [], children, strategy="one_for_one
 """
 # This turns the current version into a later release, which no longer connects to this one.
 LATER = """
-from otpy._distribution import _releases, handshake
-handshake.__version__ = _releases.__version__ = "7.1.0"
+from otpy._distribution import _releases, mesh
+mesh.__version__ = _releases.__version__ = "7.1.0"
 _releases.OLDEST_RELEASE = "7.0"
 """
 
