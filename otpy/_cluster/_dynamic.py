@@ -1,6 +1,5 @@
 """Starting and stopping the distribution of a running node: the work behind ``node.py``."""
 
-from collections.abc import Callable
 from typing import Any
 
 from otpy import gen_server
@@ -22,8 +21,6 @@ from otpy.terms.names import NO_NODE
 from otpy.terms.pid import Creation
 from otpy.terms.texts import shown
 
-# A running node changes its name when its distribution starts, and again when that stops.
-
 
 def rename(node: Node, name: str) -> None:
     """Give another name to a node without a mesh. Its processes keep their pids."""
@@ -35,7 +32,7 @@ class Dynamic:
     """The state of a distribution that was started while the node ran."""
 
     def __init__(self) -> None:
-        self.lock = RLock()
+        self.lock = RLock()  # held during a start or a stop
         self.before: str | None = None  # the node's name before; None if not started so
         self.first = NodeOptions()  # the options with which the name server was started
 
@@ -53,44 +50,44 @@ def options_of(node: Node, arguments: dict[str, Any]) -> NodeOptions:
 
 
 def start(me: Process, name: str, given: NodeOptions) -> None:
-    """Do the work of ``node.start``."""
     node = me.node
 
-    def join() -> None:
-        with joining(name, given) as (full_name, completed):
-            begin(full_name, completed)
+    def work() -> None:
+        with node.own(Dynamic).lock, joining(name, given) as (full_name, completed):
+            _start(node, full_name, completed)
 
-    def begin(name: str, given: NodeOptions) -> None:
-        _check(node, name)
-        node.check()
-        options = given.checked(name)
-        _check_names(node, options)
-        folder = checked_folder(options.state_dir)
-        before = node.name
-        _call(node, name)
-        try:
-            mesh = open_mesh(node, options)
-        except BaseException:
-            _call(node, before)
-            raise
-        dynamic = node.own(Dynamic)
-        dynamic.before = before
-        is_first = "global" not in node.name_services
-        try:
-            start_global_names(node, mesh, options, folder)
-        except NodeError, OSError:  # the ``state_dir`` or the database cannot be used
-            _stop(node)
-            raise
-        if is_first:
-            dynamic.first = options
-        node.orphan_grace = options.orphan_grace
-        if not node.simulated:
-            set_switch_interval(options.switch_interval)
-        limit = options.green_limit if options.watchdog else None
-        if limit != (node.watchdog and node.watchdog.green_limit):
-            node.replace_watchdog(limit)
+    offload(me, as_own_process(node, work))
 
-    offload(me, as_own_process(node, _alone(node, join)))
+
+def _start(node: Node, name: str, given: NodeOptions) -> None:
+    _check(node, name)
+    node.check()
+    options = given.checked(name)
+    _check_names(node, options)
+    folder = checked_folder(options.state_dir)
+    before = node.name
+    _rename(node, name)
+    try:
+        mesh = open_mesh(node, options)
+    except BaseException:
+        _rename(node, before)
+        raise
+    dynamic = node.own(Dynamic)
+    dynamic.before = before
+    is_first = "global" not in node.name_services
+    try:
+        start_global_names(node, mesh, options, folder)
+    except NodeError, OSError:  # the ``state_dir`` or the database cannot be used
+        _stop(node)
+        raise
+    if is_first:
+        dynamic.first = options
+    node.orphan_grace = options.orphan_grace
+    if not node.simulated:
+        set_switch_interval(options.switch_interval)
+    limit = options.green_limit if options.watchdog else None
+    if limit != (node.watchdog and node.watchdog.green_limit):
+        node.replace_watchdog(limit)
 
 
 def _check_names(node: Node, options: NodeOptions) -> None:
@@ -120,9 +117,13 @@ def _check(node: Node, name: str) -> None:
 
 
 def stop(me: Process) -> None:
-    """Do the work of ``node.stop``."""
     node = me.node
-    offload(me, as_own_process(node, _alone(node, lambda: _stop(node))))
+
+    def work() -> None:
+        with node.own(Dynamic).lock:
+            _stop(node)
+
+    offload(me, as_own_process(node, work))
 
 
 def _stop(node: Node) -> None:
@@ -138,20 +139,10 @@ def _stop(node: Node) -> None:
     node.router = None  # first, so that no process waits for a mesh that is stopping
     router.stop(drains=False)
     dynamic.before = None
-    _call(node, before)
+    _rename(node, before)
 
 
-def _alone(node: Node, work: Callable[[], None]) -> Callable[[], None]:
-    """Return a function that does ``work`` when no other start or stop of the node is running."""
-
-    def run() -> None:
-        with node.own(Dynamic).lock:
-            work()
-
-    return run
-
-
-def _call(node: Node, name: str) -> None:
+def _rename(node: Node, name: str) -> None:
     """Rename a node without a mesh, and notify its name server and its lease server."""
     if name == node.name:
         return

@@ -45,14 +45,12 @@ def has_formed(min_nodes: int) -> bool:
 def cluster_ready(min_nodes: int, timeout: Seconds) -> list[str]:
     """Wait for a cluster of at least ``min_nodes``, including this node; return its sorted nodes.
 
-    When it returns, this node and each of the others know each other's global names. So children
-    that are started next do not become second leaders. A connected node without a name server
-    counts, because it has no global names. For a connected node that does not answer, it waits
-    until the session ends (``net_ticktime``), for ``timeout`` seconds at most.
+    When it returns, the nodes know each other's global names, so children that you start next do
+    not become second leaders. If a connected node does not answer, it waits until that session
+    ends, for ``timeout`` seconds at most.
 
-    After ``timeout`` seconds it returns if there are enough nodes, and else raises
-    ``ClusterNotReady``, a ``TimeoutError`` that names the nodes. Raises also ``BadArgument``,
-    ``NotDistributed``, ``WouldBlockLoop``.
+    Raises ``ClusterNotReady``, a ``TimeoutError``, if there are too few nodes after ``timeout``
+    seconds. It also raises ``BadArgument``, ``NotDistributed`` and ``WouldBlockLoop``.
     """
     return _wait(min_nodes, in_seconds(timeout), False)
 

@@ -44,14 +44,12 @@ from otpy.terms.values import Seconds
 # database, unless the user has changed ``sync_nodes_timeout``.
 MEET_TIME = 15.0
 
-# A new node first connects to the nodes that run already.
-#
-# If it started its children before that, it would find every name free, and there would be a second
-# leader until the nodes connect.
-
 
 def meet(mesh: Mesh, seconds: float) -> None:
-    """Connect to the nodes that discovery finds and learn their names, within ``seconds``."""
+    """Connect to the nodes that discovery finds and learn their names, within ``seconds``.
+
+    Otherwise the node's children would find every name free, and become second leaders.
+    """
     deadline = clocks.monotonic() + min(seconds, LONGEST_WAIT)
     _learn_names(mesh, _reach(mesh, deadline), deadline)
 
@@ -212,22 +210,18 @@ def _new_node(name: str, options: NodeOptions) -> Node:
 
 def open_node(name: str, options: NodeOptions) -> Node:
     """Start a node as ``start_node`` does, but leave it "starting": its tree is yet to start."""
-    with joining(name, options) as (full_name, completed):
-        return _open_node(full_name, completed)
-
-
-def _open_node(name: str, options: NodeOptions) -> Node:
-    node = _new_node(name, options)
-    options = options.checked(name)
-    folder = checked_folder(options.state_dir)
-    try:
-        start_global_names(node, open_mesh(node.start(), options), options, folder)
-    except BaseException as error:
-        node.stop()
-        if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
-            raise NodeError(f"{name} cannot start: {with_remedy(error)}") from error
-        raise
-    return node
+    with joining(name, options) as (name, options):
+        node = _new_node(name, options)
+        options = options.checked(name)
+        folder = checked_folder(options.state_dir)
+        try:
+            start_global_names(node, open_mesh(node.start(), options), options, folder)
+        except BaseException as error:
+            node.stop()
+            if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
+                raise NodeError(f"{name} cannot start: {with_remedy(error)}") from error
+            raise
+        return node
 
 
 def local_node(why: str, options: NodeOptions) -> Node:

@@ -4,17 +4,10 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol
 
+from otpy._distribution._direct import Wire
 from otpy._system.exits import events_of, open_process, own_identity
 from otpy._system.polling import READABLE
-
-
-class Wire(Protocol):
-    """The part of ``zeromq.Wire`` that this module uses."""
-
-    def poll_for(self, fd: int, events: int, work: Callable[[], Any]) -> None: ...
-    def poll_no_more(self, fd: int) -> None: ...
 
 
 class KernelExitWatch:

@@ -21,7 +21,6 @@ class Unlisted:
     """
 
     def open(self, here: Here) -> "OpenUnlisted":
-        """Add the node's entry to the second directory."""
         return OpenUnlisted(here.entry)
 
 
@@ -50,7 +49,6 @@ class OpenUnlisted:
         """Do nothing, because a node can be inspected while it drains."""
 
     def close(self) -> None:
-        """Remove the node's entry."""
         for table in self.tables:
             with suppress(OSError):
                 table.remove(self.me)
@@ -64,7 +62,6 @@ class UnlistedNodes:
         self.tables = _directories(UNLISTED)
 
     def found(self) -> list[Entry]:
-        """The live nodes."""
         return _among(self.names, _entries(self.tables))
 
 

@@ -16,7 +16,8 @@ from otpy._distribution import handshake
 from otpy._distribution._machines.base_names import Named
 from otpy._distribution._machines.dialing import Failure
 from otpy._distribution._machines.session import Deliver, Down, Effect, Frame, Session, Up
-from otpy._distribution.codec import Buffer, DecodeError
+from otpy._distribution.codec import DecodeError
+from otpy._distribution.codec.format import Buffer
 from otpy._distribution.inbox import Inbox
 from otpy._distribution.outbox import BUSY_LIMIT
 from otpy._distribution.transport import Link

@@ -186,12 +186,10 @@ class DiscoveryThread:
         return None
 
     def first(self, seconds: float) -> list[Entry]:
-        """The found nodes, after every strategy was asked or ``seconds`` have passed."""
         self._polled.wait(seconds)
         return merged(asked.last for asked in self._asked)
 
     def set_name(self, address: str, name: str | None) -> None:
-        """Replace the name that a strategy has guessed for an address; None restores the guess."""
         for asked in self._asked:
             if isinstance(asked.finder, GuessesNames):
                 asked.set_name(address, name)

@@ -66,11 +66,9 @@ class Growing:
 
     @property
     def full(self) -> bool:
-        """True if no bytes are missing."""
         return self.filled == self.size
 
     def get(self) -> bytes:
-        """The filled ``bytes`` object."""
         assert self.full
         return self._bytes
 
@@ -124,7 +122,6 @@ class Passing:
 
     @property
     def full(self) -> bool:
-        """True if no bytes are missing."""
         return self.filled == self.size
 
 

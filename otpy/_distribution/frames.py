@@ -9,20 +9,16 @@ from typing import Any
 
 import msgspec
 
-from otpy._distribution.codec import (
+from otpy._distribution.codec import SIMPLE, Unreadable, decoding, open_payload, refusal
+from otpy._distribution.codec.format import (
     MIN_SEPARATE_BYTES,
     PLAIN,
-    SIMPLE,
     Buffer,
     Form,
-    Packing,
-    Unreadable,
     array_head,
-    decoding,
-    open_payload,
-    refusal,
     write,
 )
+from otpy._distribution.codec.packing import Packing
 from otpy._distribution.fragments import join
 from otpy._runtime._current import ends_caller
 from otpy.terms.names import At
@@ -138,12 +134,8 @@ def encode_signal_apart(
     except BaseException as error:
         if ends_caller(error):
             raise
-        raise refusal(what_of(PAYLOAD.get(kind, "body")), error) from None
-
-
-def what_of(name: str) -> str:
-    """The word for a payload field in errors."""
-    return "message" if name in ("body", "request") else name
+        field = PAYLOAD.get(kind, "body")
+        raise refusal("message" if field in ("body", "request") else field, error) from None
 
 
 def run_head(sender: Pid, dest: Pid | At, cast: bool) -> bytes:

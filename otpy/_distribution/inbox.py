@@ -24,16 +24,10 @@ from typing import Any, Protocol
 import msgspec
 
 from otpy._distribution._machines.interleaving import Entry, LargeMessage, SendQueue
-from otpy._distribution.codec import (
-    PLAIN,
-    DecodeError,
-    RunsCode,
-    Unpacking,
-    Unreadable,
-    open_payload,
-    why_unreadable,
-)
+from otpy._distribution.codec import DecodeError, Unreadable, open_payload
+from otpy._distribution.codec.format import PLAIN, RunsCode, why_unreadable
 from otpy._distribution.codec.salvaging import salvaged_bytes
+from otpy._distribution.codec.unpacking import Unpacking
 from otpy._distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError, Growing, Whole
 from otpy._distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
 from otpy._distribution.reading import reading, signal_around
@@ -66,10 +60,6 @@ from otpy.terms.values import type_of
 # tests/distribution/test_inbox.py checks only the threshold, so also run the benchmark
 # remote_beside_rows.
 
-# Delivering signals of another node, on the I/O thread.
-#
-# A run of messages or casts to one process enters its mailbox atomically.
-
 LOG = logger("otpy.mesh")
 PIECE = ord("F")
 LAST_WAIT = 0.1  # seconds after the end of a session for messages that other threads read
@@ -101,7 +91,7 @@ def opened(held: Signal | Stream, shared: bool = False) -> Signal | Stream:
 
 
 def hand_in(node: Node, peer: str, held: Signal | Stream) -> None:
-    """Deliver a signal or a run of messages, whose payload has been unpacked."""
+    """Deliver an unpacked signal, or a run of messages, which enters its mailbox atomically."""
     if type(held) is Stream:
         _hand_in_stream(node, peer, held)
     else:
@@ -226,7 +216,6 @@ class DeferredSignal:
         return True
 
     def hand_in(self, node: Node, peer: str) -> None:
-        """Deliver the signal."""
         hand_in(node, peer, self.signal)
 
 
@@ -292,7 +281,6 @@ class Large:
         self.salvage = None
 
     def hand_in(self, node: Node, peer: str) -> None:
-        """Deliver the message."""
         hand_in_value(node, peer, self.signal, self.value)
         self.value = None
 
@@ -327,7 +315,9 @@ class Inbox:
                 try:
                     item = opened(held, self.shared)
                 except RunsCode:
-                    self._take_signal(held, self._apart(held), len(frame))
+                    deferred = DeferredSignal(held)
+                    self._read_apart(deferred)
+                    self._take_signal(held, deferred, len(frame))
                     continue
                 if self.lanes.lanes:
                     self._take_signal(held, item, len(frame))
@@ -344,11 +334,6 @@ class Inbox:
             self._hand_in_small()
         else:
             self.backlog += size // 8  # about: a frame has several
-
-    def _apart(self, held: Signal | Stream) -> DeferredSignal:
-        item = DeferredSignal(held)
-        self._read_apart(item)
-        return item
 
     def _take_piece(self, frame: memoryview) -> None:
         try:
@@ -367,7 +352,8 @@ class Inbox:
         # A message of only a few values, such as a long bytes object, is delivered at once.
         if not self.reading and not self._step():
             self.reading = True
-            self._pause_collections()
+            # Each full collection would stop the program, and examine every new object again.
+            self.collecting = pause_full_collections() or self.collecting
             self.wire.later(0.0, self._go_on)
 
     def _entry(self, held: Signal | Stream, item: Any) -> Entry[Any]:
@@ -483,12 +469,6 @@ class Inbox:
         self.lanes = SendQueue()
         self.assembly = Assembly()
         self._resume_collections()
-
-    # Full garbage collections are off while a message is read, because each would stop the program
-    # and examine every new object again. Collections of young objects go on.
-
-    def _pause_collections(self) -> None:
-        self.collecting = pause_full_collections() or self.collecting
 
     def _resume_collections(self) -> None:
         if self.collecting is not None:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any
 
-from otpy._distribution.codec import Buffer
+from otpy._distribution.codec.format import Buffer
 from otpy._distribution.fragments import copied
 from otpy._runtime._current import THREAD, running_loop, shares_thread
 from otpy._runtime._wakeups import Wakeup

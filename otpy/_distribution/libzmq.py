@@ -62,7 +62,6 @@ class Receiver:
         lib.zmq_msg_init(self._message)
 
     def receive(self) -> bytes:
-        """Return the next frame."""
         lib, message = self._lib, self._message
         while (size := lib.zmq_msg_recv(message, self._socket.underlying, DONTWAIT)) < 0:
             if (code := ctypes.get_errno()) != errno.EINTR:

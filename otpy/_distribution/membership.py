@@ -25,7 +25,7 @@ import msgspec
 
 from otpy._distribution import handshake
 from otpy._distribution._machines.digests import Digests, Report, digest_of
-from otpy._distribution._machines.overlapping_partitions import OverlappingPartitions, Reconnect
+from otpy._distribution._machines.overlapping_partitions import OverlappingPartitions
 from otpy._distribution.connection import Connection
 from otpy._distribution.transport import Transport
 from otpy._runtime._role import Role
@@ -99,7 +99,6 @@ class Membership:
         self.early.pop(connection.name, None)
 
     def went_down(self, connection: Connection) -> None:
-        """Handle the end of a session."""
         self.views.went_down(connection)
         self.digests.forget(connection.name)
         self.reported.pop(connection.name, None)
@@ -253,9 +252,9 @@ class Membership:
             self.connected[name].control(b"L")
         self._take([])
 
-    def _rejoin(self, rejoined: list[Reconnect], changed: bool = True) -> None:
-        for rejoin in rejoined:
-            self.mesh.seek(rejoin.peer, None)
+    def _rejoin(self, rejoined: list[str], changed: bool = True) -> None:
+        for name in rejoined:
+            self.mesh.seek(name, None)
         if changed or rejoined:
             self.changed()
 
@@ -324,7 +323,6 @@ class Views:
         self.numbers = itertools.count(1)
 
     def here(self) -> NodeView:
-        """The connections of this node."""
         seen = sorted(self.connected.items())
         return NodeView(
             self.hidden,

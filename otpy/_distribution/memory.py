@@ -20,6 +20,7 @@ import msgspec
 
 from otpy._distribution._machines.dialing import Entry, tcp
 from otpy._distribution.outbox import Outbox, OutboxLock
+from otpy._distribution.strategies import OnFound
 from otpy._distribution.transport import Handler, Transport
 from otpy._runtime._current import ends_caller
 from otpy._runtime.logger import logger
@@ -82,7 +83,6 @@ class Network:
             del self.entries[entry.name]
 
     def get(self, name: str) -> Entry | None:
-        """A node's entry."""
         return self.entries.get(name)
 
     def all(self) -> list[Entry]:
@@ -235,13 +235,7 @@ class NetworkFinding:
         self.me: Entry | None = None
         self.polling = True
 
-    def open(
-        self,
-        here: Entry,
-        incarnation: Creation,
-        wire: Transport,
-        on_found: Callable[[list[Entry]], None],
-    ) -> None:
+    def open(self, here: Entry, incarnation: Creation, wire: Transport, on_found: OnFound) -> None:
         """Enter the node, and report all nodes at every tick. Raises ``NodeNameTaken``."""
         self.network.add(here)
         self.me = here
@@ -254,22 +248,18 @@ class NetworkFinding:
         wire.soon(poll)
 
     def get(self, name: str) -> Entry | None:
-        """A node's entry."""
         return self.network.get(name)
 
     def first(self, seconds: float) -> list[Entry]:
-        """Every node."""
         return self.network.all()
 
     def set_name(self, address: str, name: str | None) -> None:
         """Do nothing, because the network knows the names of its nodes."""
 
     def leave(self) -> None:
-        """Stop reporting nodes."""
         self.polling = False
 
     def close(self) -> None:
-        """Take the node out."""
         if self.me is not None:
             self.network.remove(self.me)
 
@@ -299,7 +289,6 @@ class MemoryLink:
         return self.far is not None
 
     def control(self, data: bytes) -> None:
-        """Send one control frame."""
         far = self.far
         if self.open and far is not None:
             way = (self.transport.name, self.far_name)
@@ -330,7 +319,6 @@ class MemoryLink:
         return self.network.at(max(self.network.delay(), last - now), job, way, owner)
 
     def release(self) -> None:
-        """Allow the outbox to be sent, because the session is up."""
         self.ready = True
         self.wanted()
 
@@ -400,7 +388,6 @@ class MemoryTransport:
         return None
 
     def bind(self, host: str, port: int) -> int:
-        """Listen and return the port; 0 takes a free one. Raises ``AddressInUse``."""
         if port == 0:
             port = 1
             while tcp(host, port) in self.network.listening:
@@ -446,7 +433,6 @@ class MemoryTransport:
                 link.far_closed()
 
     def soon(self, job: Job) -> None:
-        """Run a job on the network's thread."""
         self.later(0.0, job)
 
     def later(self, seconds: float, job: Job) -> None:
@@ -457,7 +443,6 @@ class MemoryTransport:
         network.at(seconds, lambda: job() if self.open else None, owner=self)
 
     def connect(self, address: str, lock: OutboxLock) -> MemoryLink:
-        """Open a connection."""
         network = self.network
         link = MemoryLink(self, address, b"%d" % next(network.numbers), lock)
         network.links[link] = None
@@ -472,7 +457,6 @@ class MemoryTransport:
         return link
 
     def push(self, link: Any) -> None:
-        """Send the queued frames on the network's thread."""
         if link.ready:
             link.wanted()
 
@@ -484,7 +468,6 @@ class MemoryTransport:
             self.handler.on_inbound(link.rid, data)
 
     def answer(self, rid: bytes, data: bytes) -> None:
-        """Send a control frame back on an incoming connection."""
         link = self.incoming.get(rid)
         if link is not None:
             link.back(data)

@@ -13,8 +13,9 @@ It decides which nodes to connect to. ``connection.py`` does the rest for each o
 """
 
 import os
-import threading
 from collections.abc import Callable
+from functools import partial
+from queue import Empty, SimpleQueue
 
 from otpy import __version__
 from otpy._distribution import handshake
@@ -25,7 +26,7 @@ from otpy._distribution._machines.dialing import AutoConnect, AutoConnecting, Di
 from otpy._distribution._machines.handshake_queue import HandshakeQueue
 from otpy._distribution._outages import Outages
 from otpy._distribution._releases import Releases
-from otpy._distribution.codec import Buffer
+from otpy._distribution.codec.format import Buffer
 from otpy._distribution.connection import Connection
 from otpy._distribution.membership import Membership
 from otpy._distribution.renaming import latest_incarnation, routing_of
@@ -43,22 +44,6 @@ LOG = logger("otpy.mesh")
 # Fractions of net_ticktime: between ticks, between checks of the sessions, and of silence. The
 # second check in a row that finds such silence ends the session, so within 14/16 of net_ticktime.
 TICK_SHARE, CHECK_SHARE, SILENCE_SHARE = 1 / 4, 1 / 16, 3 / 4
-
-
-def _result(begin: Callable[[Callable[[bool], None]], None], timeout: float) -> bool:
-    """Call ``begin`` with a callback, block the thread, and return what the callback receives.
-
-    Return False if that takes longer than ``timeout`` seconds.
-    """
-    result: list[bool] = []
-    ready = threading.Event()
-
-    def done(value: bool) -> None:
-        result.append(value)
-        ready.set()
-
-    begin(done)
-    return ready.wait(timeout) and result[0]
 
 
 class Mesh:
@@ -144,8 +129,18 @@ class Mesh:
 
     def connect(self, node: str, timeout: float | None = None) -> bool:
         """Connect to a known node and return whether it is connected. Blocks the thread."""
-        seconds = self.timings.connect_timeout if timeout is None else timeout
-        return _result(lambda done: self.reach(node, done, True), seconds)
+        return self._result(partial(self.reach, node, asked=True), timeout)
+
+    def _result(
+        self, begin: Callable[[Callable[[bool], None]], None], timeout: float | None = None
+    ) -> bool:
+        """Call ``begin`` with a callback, and return what that receives; False at a timeout."""
+        results: SimpleQueue[bool] = SimpleQueue()
+        begin(results.put)
+        try:
+            return results.get(timeout=self.timings.connect_timeout if timeout is None else timeout)
+        except Empty:
+            return False
 
     def reach(self, node: str, done: Callable[[bool], None], asked: bool = False) -> None:
         """Connect to a known node and call ``done`` with whether it is connected.
@@ -184,7 +179,7 @@ class Mesh:
 
         The next message to the node connects again.
         """
-        return _result(lambda done: self.leave(node, done), self.timings.connect_timeout)
+        return self._result(partial(self.leave, node))
 
     def leave(self, node: str, done: Callable[[bool], None]) -> None:
         """End the session, if there is one, and call ``done`` with whether there was."""
@@ -439,7 +434,6 @@ class Mesh:
     # The ``Handler`` protocol of the transport.
 
     def on_inbound(self, rid: bytes, data: bytes) -> None:
-        """Handle a frame on a link that another node opened."""
         kind = data[:1]
         connection = self.by_rid.get(rid)
         if kind == b"H":
@@ -520,7 +514,6 @@ class Mesh:
         return connection if is_own and short_name(wanted) == short_name(self.node.name) else None
 
     def on_reply(self, link: Link, data: bytes) -> None:
-        """Handle an answer on a link that this node opened."""
         connection = self._with(link)
         if connection is not None:
             try:
@@ -529,11 +522,9 @@ class Mesh:
                 connection.end("malformed")
 
     def on_refusal(self, hosts: str, count: int, why: str) -> None:
-        """Report refused connections."""
         self.node.events.emit("connection_refused", hosts=hosts, reason=why, count=count)
 
     def closed(self, link: Link, refused: str) -> None:
-        """Handle the loss of a link that this node opened."""
         connection = self._with(link)
         if connection is None:
             link.close()

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Literal
 
 from otpy._distribution._machines.interleaving import Entry, LargeMessage, SendQueue
-from otpy._distribution.codec import Buffer
+from otpy._distribution.codec.format import Buffer
 from otpy._distribution.fragments import PIECE_BYTES, count, pieces
 from otpy._distribution.frames import encode_run, frame, run_head
 from otpy._distribution.lending import Loan

@@ -18,9 +18,19 @@ from typing import Any
 
 import msgspec
 
-from otpy._distribution.codec import ITEMS_PER_STEP, DecodeError, Unpacking, array_head
-from otpy._distribution.codec.format import DICT, FROZENSET, JOINED, NATIVE, PID, REF, SET
-from otpy._distribution.codec.unpacking import BUILDERS, joined
+from otpy._distribution.codec import DecodeError
+from otpy._distribution.codec.format import (
+    DICT,
+    FROZENSET,
+    ITEMS_PER_STEP,
+    JOINED,
+    NATIVE,
+    PID,
+    REF,
+    SET,
+    array_head,
+)
+from otpy._distribution.codec.unpacking import BUILDERS, Unpacking, joined
 from otpy._distribution.frames import PAYLOAD, STREAM, TRACED, Stream, read_large
 from otpy.terms.pid import Pid
 from otpy.terms.signals import DownSignal, ExitSignal, ReplySignal, Signal, SpawnSignal

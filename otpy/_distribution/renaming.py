@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from otpy._distribution.codec import Buffer
-from otpy._distribution.codec.format import PID, REF
+from otpy._distribution.codec.format import PID, REF, Buffer
 from otpy._distribution.frames import PAYLOAD, Stream, encode_signal_apart
 from otpy._distribution.routing import Routing
 from otpy._runtime.node import Node
@@ -103,11 +102,9 @@ class RenamedRouting(Routing):
     """The routing of a renamed node: every message is encoded as a signal of its own."""
 
     def send_now(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
-        """Send bytes, as ``route``."""
         self.stream(sender, dest, False, data)
 
     def stream(self, sender: Pid, dest: Pid | At, cast: bool, body: Any) -> None:
-        """Send a message or a cast, as ``route``."""
         make = CastSignal if cast else Message
         self.route(dest.node, make(sender, dest, body))
 

@@ -11,7 +11,8 @@ from functools import partial
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
-from otpy._distribution.codec import MIN_SEPARATE_BYTES, SIMPLE, Buffer, encode_apart, write
+from otpy._distribution.codec import SIMPLE, encode_apart
+from otpy._distribution.codec.format import MIN_SEPARATE_BYTES, Buffer, write
 from otpy._distribution.fragments import MAX_MESSAGE, PIECE_BYTES, copied
 from otpy._distribution.frames import Stream, encode_run, encode_signal_apart, run_head
 from otpy._distribution.lending import Loan, lent

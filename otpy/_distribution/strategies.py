@@ -153,7 +153,6 @@ class OpenDirectory:
         """Do nothing, because the node keeps its name while it drains."""
 
     def close(self) -> None:
-        """Remove the node's entry."""
         for table in self.tables:
             table.remove(self.me)
 

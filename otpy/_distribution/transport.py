@@ -151,9 +151,6 @@ class Transport(Protocol):
         """Send a control frame back on an incoming connection."""
 
 
-# The limits of a mesh that tests change.
-
-
 class Timings(DataClass, frozen=True, kw_only=True):
     """The limits of one mesh. ``start_mesh`` takes others than the defaults, for tests."""
 

@@ -295,13 +295,11 @@ class ZeroLink:
         self.send_controls()
 
     def release(self) -> None:
-        """Allow the outbox to be sent, because the session is up."""
         self.ready = True
         self.wire.poll_less(self)
         self.wire.dirty[self] = None
 
     def allow_direct(self) -> None:
-        """Allow the link to switch to a Unix socket when busy. The peer must support that."""
         if packet_sockets.ARE_SUPPORTED:
             self.offer_at = BUSY_FRAMES
 
@@ -462,7 +460,6 @@ class ZeroLink:
         return data
 
     def close(self) -> None:
-        """Close the connection without a goodbye."""
         with self.lock:
             was_open, self.open = self.open, False
             if was_open:
@@ -658,7 +655,6 @@ class Wire:
     # From any thread.
 
     def soon(self, job: Callable[[], None]) -> None:
-        """Run a job on the I/O thread."""
         self.jobs.append(job)
         self.serving.wakeup()
 
@@ -672,7 +668,6 @@ class Wire:
         link.push()
 
     def wake(self) -> None:
-        """Wake the I/O thread from its wait."""
         self._waker.wakeup()
 
     def stop(self, last: Callable[[], None] | None = None, timeout: float = 2.0) -> None:
@@ -690,12 +685,10 @@ class Wire:
     # On the I/O thread.
 
     def later(self, seconds: float, job: Callable[[], None]) -> None:
-        """Run a job after a delay."""
         self.sequence += 1
         heapq.heappush(self.alarms, (self.clock.now() + seconds, self.sequence, job))
 
     def connect(self, address: str, lock: OutboxLock) -> ZeroLink:
-        """Open a connection."""
         # libzmq reserves ids that begin with a zero byte.
         return ZeroLink(self, address, b"\1" + os.urandom(11), lock)
 
@@ -749,7 +742,6 @@ class Wire:
                     link.offer()
 
     def answer(self, rid: bytes, data: bytes) -> None:
-        """Send a control frame back on an incoming connection."""
         try:
             self.router.send_multipart([rid, data], zmq.NOBLOCK)
         except zmq.Again:
@@ -757,7 +749,6 @@ class Wire:
         self.unread.append(self.read_router)
 
     def has_work(self) -> bool:
-        """Return whether a turn has something to do without an event."""
         if self.unread or self.jobs:
             return True
         return bool(self.dirty and any(link.ready for link in list(self.dirty)))
@@ -885,7 +876,6 @@ class Wire:
         self._lost(link, refused, self.clock.now() + LAST_FRAMES_TIMEOUT)
 
     def _read_accept_events(self) -> None:
-        """Record refused connections."""
         while _brings(self.accept_monitor):
             event, value = _event(self.accept_monitor)
             if event == zmq.EVENT_ACCEPTED:

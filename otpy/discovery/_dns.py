@@ -10,7 +10,7 @@ from otpy._runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import Seconds, in_seconds
+from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
     from dns.resolver import Resolver
@@ -48,8 +48,8 @@ class Dns:
         nameserver: str | None = None,
         nameserver_port: int = 53,
     ) -> None:
-        interval = in_seconds(interval)
-        timeout = in_seconds(timeout)
+        interval = check_seconds("interval", interval)
+        timeout = check_seconds("timeout", timeout)
         if not (isinstance(name, str) and name):
             raise BadArgument(f"Dns(name={shown(name):.80}): expected a DNS name")
         check_port("port", port)
@@ -58,8 +58,6 @@ class Dns:
             raise BadArgument(
                 f"basename={shown(basename):.80}; expected what stands before a node's @"
             )
-        for what, seconds in (("interval", interval), ("timeout", timeout)):
-            check_seconds(what, seconds)
         if timeout == 0:
             raise BadArgument("timeout=0; expected seconds, above 0: nothing answers at once")
         if nameserver is not None:

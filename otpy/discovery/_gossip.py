@@ -136,7 +136,6 @@ class OpenGossip:
                 self.due = float("-inf")  # announce this node to the new one soon
 
     def leave(self) -> None:
-        """Announce that this node can no longer be found."""
         self._say(leaving=True)
 
     def close(self) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from otpy._distribution.codec import PLAIN
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime.logger import HOOKS, is_enabled
 from otpy._runtime.signal_handlers import own
 from otpy._system.journal import print_to_stderr

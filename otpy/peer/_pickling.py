@@ -22,9 +22,11 @@ from types import (
 )
 from typing import Any
 
-from otpy._distribution.codec import MIN_SEPARATE_BYTES, Form, Packing, Unpacking, refusal
-from otpy._distribution.codec.format import PART, Unfit, read
+from otpy._distribution.codec import refusal
+from otpy._distribution.codec.format import MIN_SEPARATE_BYTES, PART, Form, Unfit, read
 from otpy._distribution.codec.layouts import Layout
+from otpy._distribution.codec.packing import Packing
+from otpy._distribution.codec.unpacking import Unpacking
 from otpy._runtime._current import ends_caller
 from otpy._runtime.scheduler import yield_if_user_green
 from otpy._runtime.signal_handlers import own

@@ -17,8 +17,8 @@ from typing import Any, cast
 
 import msgspec
 
-from otpy._distribution.codec import PLAIN, SIMPLE, DecodeError, decoding, encode_apart, write
-from otpy._distribution.codec.format import read
+from otpy._distribution.codec import SIMPLE, DecodeError, decoding, encode_apart
+from otpy._distribution.codec.format import PLAIN, read, write
 from otpy._runtime.signal_handlers import own
 from otpy._system.shared_memory import unnamed_file
 from otpy._system.sockets import NO_SIGPIPE

@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 
 from otpy import gen_server, process
-from otpy._distribution.codec import PLAIN, DecodeError, decode, encode_released, encode_stored
+from otpy._distribution.codec import DecodeError, decode, encode_released, encode_stored
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime._current import current
 from otpy._runtime.logger import logger
 from otpy._runtime.process_state import From

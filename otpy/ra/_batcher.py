@@ -16,7 +16,8 @@ from typing import Any
 
 from otpy import gen_server
 from otpy._behaviours.results import Ok
-from otpy._distribution.codec import MIN_SEPARATE_BYTES, decode
+from otpy._distribution.codec import decode
+from otpy._distribution.codec.format import MIN_SEPARATE_BYTES
 from otpy._runtime._current import current
 from otpy._runtime._replies import REPLY_TIMED_OUT, await_reply, forget_call
 from otpy._runtime.delivery import answer

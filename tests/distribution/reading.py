@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy._distribution.codec import Unpacking
+from otpy._distribution.codec.unpacking import Unpacking
 from otpy._distribution.reading import reading
 
 

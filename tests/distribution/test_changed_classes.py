@@ -9,7 +9,6 @@ import pytest
 from otpy import BadArgument, NotSendable
 from otpy._distribution.codec import (
     DecodeError,
-    RunsCode,
     decode,
     decode_exact,
     encode,
@@ -19,6 +18,7 @@ from otpy._distribution.codec import (
     open_payload,
     read,
 )
+from otpy._distribution.codec.format import RunsCode
 from tests.distribution.classes import KINDS, order
 from tests.distribution.releases import NAME, release
 

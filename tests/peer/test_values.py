@@ -26,8 +26,8 @@ from otpy import (
     start_node,
 )
 from otpy._behaviours.results import UNSET
-from otpy._distribution.codec import DecodeError, decode, encode, write
-from otpy._distribution.codec.format import DATA
+from otpy._distribution.codec import DecodeError, decode, encode
+from otpy._distribution.codec.format import DATA, write
 from otpy.ets import ANY
 from otpy.peer._wire import Packed, pack
 from otpy.terms.atom import Atom

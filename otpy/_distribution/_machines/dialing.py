@@ -59,7 +59,6 @@ class AutoConnecting(msgspec.Struct):
     barred: dict[str, None] = msgspec.field(default_factory=dict[str, None])
 
     def may(self, name: str) -> bool:
-        """Return whether a node may be dialed."""
         if self.how == "always" or name in self.asked:
             return True
         return self.how == "once" and name not in self.barred
@@ -183,7 +182,6 @@ class Dialing(msgspec.Struct):
             self.left[incarnation.node] = Left(incarnation, now + self.dial_again)
 
     def heard(self, incarnation: Creation) -> None:
-        """Handle the hello of a node."""
         self.incarnations[incarnation.node] = incarnation
         left = self.left.get(incarnation.node)
         if left is not None and left.incarnation != incarnation:

@@ -82,10 +82,10 @@ class Gossip(msgspec.Struct):
             self.hidden,
         )
         data = msgspec.msgpack.encode(words)
-        return MARK + self._mac(data) + data
+        return MARK + self._mac(data, self.key) + data
 
-    def _mac(self, data: bytes, key: bytes | None = None) -> bytes:
-        return hmac.digest(key or self.key, MARK + data, hashlib.sha256)
+    def _mac(self, data: bytes, key: bytes) -> bytes:
+        return hmac.digest(key, MARK + data, hashlib.sha256)
 
     def receive(self, datagram: bytes, now: float) -> bool:
         """Handle a datagram; return whether it announces an unknown node or a new incarnation."""
@@ -96,7 +96,7 @@ class Gossip(msgspec.Struct):
         if before is not None and _order(packet) <= _order(before.packet):
             return False
         if before is None and len(self.heard) >= MAX_NODES:
-            self._forget_one()
+            del self.heard[min(self.heard, key=lambda name: self.heard[name].when)]
         self.heard[packet.name] = LastPacket(packet, now)
         new = before is None or before.packet.bits != packet.bits or self._over(before, now)
         return new and not packet.leaving
@@ -113,10 +113,6 @@ class Gossip(msgspec.Struct):
         except msgspec.MsgspecError:
             return None  # authentic, but of another version
         return packet if wrong(_entry(packet)) is None else None
-
-    def _forget_one(self) -> None:
-        oldest = min(self.heard, key=lambda name: self.heard[name].when)
-        del self.heard[oldest]
 
     def _over(self, heard: LastPacket, now: float) -> bool:
         return heard.packet.leaving or now - heard.when >= self.expire_after

@@ -36,15 +36,14 @@ class LargeMessage(msgspec.Struct, Generic[T], eq=False):
     behind: list[Entry[T]] = msgspec.field(default_factory=list[Entry[T]])  # by place
     senders: set[Hashable] = msgspec.field(default_factory=set[Hashable])
     dests: set[Hashable] = msgspec.field(default_factory=set[Hashable])  # all items' destinations
-    nameless: set[Hashable] = msgspec.field(
-        default_factory=set[Hashable]
-    )  # the destinations of items without a sender
+    # The destinations of the items that have no sender.
+    nameless: set[Hashable] = msgspec.field(default_factory=set[Hashable])
     vague: bool = False  # True if a destination is a name, which may be that of any process
     vague_nameless: bool = False
 
     def put(self, entry: Entry[T]) -> None:
         """Add a waiting entry by its place, because it may have waited in another lane before."""
-        insort(self.behind, entry, key=_place)
+        insort(self.behind, entry, key=lambda one: one.place)
         self.note(entry)
 
     def note(self, entry: Entry[T]) -> None:
@@ -67,10 +66,6 @@ class LargeMessage(msgspec.Struct, Generic[T], eq=False):
             or (not entry.pid and bool(self.nameless))
             or entry.dest in self.nameless
         )
-
-
-def _place[T](entry: Entry[T]) -> int:
-    return entry.place
 
 
 class SendQueue(Generic[T]):

@@ -27,7 +27,7 @@ before that one reports it. So
 
 | event                                 | effect                                               |
 |---------------------------------------|------------------------------------------------------|
-| a session begins or ends              | ``Reconnect`` to the nodes that may return           |
+| a session begins or ends              | return the nodes to which it may reconnect           |
 | a peer sends its report               | the same                                             |
 | check finds a pair that stayed broken | ``Disconnect`` from the peer that started later      |
 | the same, and Raft needs that peer    | none; ``spared`` has the pair                        |
@@ -43,16 +43,10 @@ Pair = tuple[str, str]
 
 
 class Disconnect(msgspec.Struct):
-    """End the session with ``peer``, which does not see ``unseen``, until ``Reconnect``."""
+    """End the session with ``peer``, which does not see ``unseen``."""
 
     peer: str
     unseen: str
-
-
-class Reconnect(msgspec.Struct):
-    """Connect to ``peer`` again, because the reason to stay disconnected is gone."""
-
-    peer: str
 
 
 class Peer(msgspec.Struct):
@@ -66,13 +60,11 @@ class OverlappingPartitions(msgspec.Struct):
     """The machine of one node; ``settle`` is in seconds."""
 
     settle: float
-    peers: dict[str, Peer] = msgspec.field(default_factory=dict[str, Peer])
-    broken: dict[Pair, float] = msgspec.field(default_factory=dict[Pair, float])  # and since when
-    excluded: dict[str, Creation] = msgspec.field(
-        default_factory=dict[str, Creation]
-    )  # disconnected by us
+    peers: dict[str, Peer] = {}
+    broken: dict[Pair, float] = {}  # and since when
+    excluded: dict[str, Creation] = {}  # disconnected by this node
     # The broken pairs that the latest check tolerated, because Raft needs the peer's session.
-    spared: list[Pair] = msgspec.field(default_factory=list[Pair])
+    spared: list[Pair] = []
 
     def reachable(self) -> list[str]:
         """Return the nodes to report as reachable: the connected and the excluded ones."""
@@ -80,18 +72,18 @@ class OverlappingPartitions(msgspec.Struct):
 
     # Events.
 
-    def up(self, incarnation: Creation) -> list[Reconnect]:
+    def up(self, incarnation: Creation) -> list[str]:
         """Handle a new session."""
         self.peers[incarnation.node] = Peer(incarnation)
         self.excluded.pop(incarnation.node, None)
         return self._rejoin()
 
-    def down(self, peer: str) -> list[Reconnect]:
+    def down(self, peer: str) -> list[str]:
         """Handle the end of a session."""
         self.peers.pop(peer, None)
         return self._rejoin()
 
-    def on_report(self, peer: str, reachable: Collection[str] | None) -> list[Reconnect]:
+    def on_report(self, peer: str, reachable: Collection[str] | None) -> list[str]:
         """Handle a peer's report of its reachable nodes; None if it does not take part.
 
         The report is kept, not copied, so that peers which agree can share one.
@@ -100,7 +92,7 @@ class OverlappingPartitions(msgspec.Struct):
             self.peers[peer].reachable = reachable
         return self._rejoin()
 
-    def _rejoin(self) -> list[Reconnect]:
+    def _rejoin(self) -> list[str]:
         """Reconnect to each node that all peers which started before it report as reachable."""
         rejoined = [
             name
@@ -114,7 +106,7 @@ class OverlappingPartitions(msgspec.Struct):
         ]
         for name in rejoined:
             del self.excluded[name]
-        return [Reconnect(name) for name in rejoined]
+        return rejoined
 
     # The periodic check.
 
@@ -142,7 +134,7 @@ class OverlappingPartitions(msgspec.Struct):
                 parted.append(Disconnect(second, first))
         return parted
 
-    def readmit(self, voters: Sequence[Collection[str]]) -> list[Reconnect]:
+    def readmit(self, voters: Sequence[Collection[str]]) -> list[str]:
         """Reconnect to the excluded voters of each Raft cluster whose majority is out of reach."""
         needed = [
             name
@@ -150,7 +142,7 @@ class OverlappingPartitions(msgspec.Struct):
             if 2 * (1 + sum(one in self.peers for one in others)) <= len(others) + 1
             for name in others
         ]
-        return [Reconnect(name) for name in needed if self.excluded.pop(name, None) is not None]
+        return [name for name in needed if self.excluded.pop(name, None) is not None]
 
     def _needs(self, peer: str, others: Collection[str]) -> bool:
         """Return whether this node and the other connected voters are no majority without one."""

@@ -64,7 +64,6 @@ class Session(msgspec.Struct):
         return self.acked and self.in_id is not None and not self.ended
 
     def hello(self, in_id: bytes, peer: Creation, now: float) -> list[Effect]:
-        """Handle the peer's HELLO."""
         if self.ended:
             return []
         if (self.in_id is not None and self.in_id != in_id) or (
@@ -76,7 +75,6 @@ class Session(msgspec.Struct):
         return self._began(before)
 
     def ack(self, out_id: bytes, peer: Creation, now: float) -> list[Effect]:
-        """Handle the peer's ACK of a HELLO."""
         if self.ended or out_id != self.out_id:
             return []
         if self.peer is not None and self.peer != peer:

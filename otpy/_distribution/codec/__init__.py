@@ -22,24 +22,17 @@ import msgspec
 
 from otpy._distribution.codec.format import (
     GRAPH,
-    ITEMS_PER_STEP,
-    MIN_SEPARATE_BYTES,
     PLAIN,
     Buffer,
-    DecodeError,
     Form,
     RunsCode,
     Unfit,
-    array_head,
     read,
     why_unreadable,
     write,
 )
-from otpy._distribution.codec.naming import (
-    loaded_function,
-    names_of,
-    oldest,
-)
+from otpy._distribution.codec.format import DecodeError as DecodeError
+from otpy._distribution.codec.naming import loaded_function, names_of, oldest
 from otpy._distribution.codec.packing import Packing
 from otpy._distribution.codec.projection import Projection
 from otpy._distribution.codec.salvaging import salvaged
@@ -239,37 +232,3 @@ def open_payload(packed: Any, shared: bool = False) -> Any:
         if ends_caller(error):
             raise
         return Unreadable(why_unreadable(error), partial(salvaged, packed))
-
-
-__all__ = [
-    "ITEMS_PER_STEP",
-    "MIN_SEPARATE_BYTES",
-    "PLAIN",
-    "SIMPLE",
-    "Buffer",
-    "DecodeError",
-    "Form",
-    "Packing",
-    "RunsCode",
-    "Unpacking",
-    "Unreadable",
-    "array_head",
-    "common_fingerprint",
-    "decode",
-    "decode_exact",
-    "decoding",
-    "encode",
-    "encode_apart",
-    "encode_hashed",
-    "encode_key",
-    "encode_released",
-    "encode_stored",
-    "encode_whole",
-    "function_of",
-    "function_text",
-    "open_payload",
-    "refusal",
-    "shares_objects",
-    "why_unreadable",
-    "write",
-]

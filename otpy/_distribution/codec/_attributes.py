@@ -48,7 +48,6 @@ class Attributes:
         self.reported: set[str] = set()
 
     def of(self, instance: Any) -> dict[str, Any]:
-        """Return the attributes of an instance."""
         found: dict[str, Any] = {"__class__": described_type(self.kind)} if self.origin else {}
         if self.carried:
             found |= self.carried.of(instance)

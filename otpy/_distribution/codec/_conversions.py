@@ -53,9 +53,8 @@ def described_type(hint: Any) -> Any:
     generic = getattr(hint, "__pydantic_generic_metadata__", {})
     origin: Any = generic.get("origin") or typing.get_origin(hint)
     if origin is not None and (generic or hasattr(hint, "__args__")):
-        alias = vars(typing).get(
-            getattr(hint, "__name__", "")
-        )  # ``List[int]`` is not ``list[int]``
+        # ``List[int]`` is not ``list[int]``.
+        alias = vars(typing).get(getattr(hint, "__name__", ""))
         origin = alias if typing.get_origin(alias) is origin else origin
         base = ("types:UnionType",) if origin is types.UnionType else described_type(origin)
         return (base, *map(described_type, generic.get("args") or typing.get_args(hint)))

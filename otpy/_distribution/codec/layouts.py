@@ -302,7 +302,6 @@ class StructLayout(Layout):
         return made
 
     def fill(self, blank: Any, values: Sequence[Any]) -> None:
-        """Set the fields of an instance from ``blank``."""
         for name, value in zip(self.names, values, strict=True):
             msgspec.structs.force_setattr(blank, name, value)
 
@@ -422,7 +421,6 @@ class ModelLayout(Layout):
         return make
 
     def fill(self, blank: Any, values: Sequence[Any]) -> None:
-        """Set the state of an instance from ``blank``."""
         state = dict(zip(self.names, values, strict=True))
         unset, extra, private = state.pop(UNSET), state.pop(EXTRA, None), state.pop(PRIVATE, None)
         for name in self.fields if extra else ():

@@ -156,7 +156,9 @@ class Packing:
             self.parts.append(value)
             return
         self.flush()
-        data = value.encode() if isinstance(value, str) else _own(value)
+        data = value.encode() if isinstance(value, str) else value
+        if isinstance(data, memoryview):
+            data = copied(data)
         if len(data) >= 1 << 32:
             raise Unfit(f"{len(data)} bytes in one piece")
         assert self.chunks is not None
@@ -240,10 +242,6 @@ class Packing:
         data = self.get()
         self.items, self.chunks = [], None
         return data
-
-
-def _own(buffer: Buffer) -> bytes:
-    return buffer if isinstance(buffer, bytes) else copied(buffer)
 
 
 def _too_new(value: Any) -> Unfit:

@@ -6,7 +6,8 @@ from typing import Any, overload
 from otpy import gen_server
 from otpy._behaviours._requests import Request, Untyped
 from otpy._behaviours._singleton.handover import call_once, call_waiting
-from otpy._distribution.codec import PLAIN, encode
+from otpy._distribution.codec import encode
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime._current import THREAD, current, current_for_blocking, current_or_none
 from otpy._runtime.arguments import check_timeout
 from otpy._runtime.process_state import Process

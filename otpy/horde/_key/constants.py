@@ -15,8 +15,8 @@ from typing import Any
 
 from otpy._behaviours._bytecode import closure_of, parameters_of
 from otpy._behaviours._read_only import is_of_program
-from otpy._distribution.codec import PLAIN
 from otpy._distribution.codec._copying import copied_template
+from otpy._distribution.codec.format import PLAIN
 from otpy.gen_server import GenServer
 from otpy.horde._key.code_facts import function_of
 from otpy.horde._key.contents import (

@@ -15,8 +15,9 @@ from itertools import compress, islice
 from types import FunctionType, MemberDescriptorType, MethodDescriptorType, ModuleType
 from typing import Any, Literal
 
-from otpy._distribution.codec import PLAIN, encode_stored
+from otpy._distribution.codec import encode_stored
 from otpy._distribution.codec.arrays import is_array
+from otpy._distribution.codec.format import PLAIN
 from otpy._distribution.codec.layouts import ConvertedLayout, ErrorLayout, layout_of
 from otpy._distribution.codec.packing import OWN_TYPES
 from otpy.terms.values import type_of

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy._behaviours._methods import MethodCall
-from otpy._distribution.codec import PLAIN
 from otpy._distribution.codec._copying import copied, is_named_instance
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime.process_state import Call, Process
 from otpy.horde._routing.repeats import ONCE_ONLY
 from otpy.terms.values import type_of

@@ -28,7 +28,8 @@ from otpy._behaviours._loop import OwnItem, callback_for
 from otpy._behaviours._methods import MethodCall, call_method, cast_method
 from otpy._behaviours._ticker import Ticker
 from otpy._behaviours.results import UNSET, NoReply, Ok, Reply, Stop
-from otpy._distribution.codec import PLAIN, decode_exact
+from otpy._distribution.codec import decode_exact
+from otpy._distribution.codec.format import PLAIN
 from otpy._inspection.answers import Subjects
 from otpy._runtime._current import current, running_task
 from otpy._runtime.delivery import answer_later

@@ -19,8 +19,8 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from otpy._behaviours.results import UNSET, Ok
-from otpy._distribution.codec import PLAIN
 from otpy._distribution.codec._copying import copied_template
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime._current import running_task
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Process

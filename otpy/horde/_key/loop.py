@@ -27,8 +27,9 @@ from otpy._behaviours._methods import MethodCall, call_method
 from otpy._behaviours._server_loop import Loop
 from otpy._behaviours._ticker import Ticker
 from otpy._behaviours.results import UNSET, Ignore, Ok, Reply, Stop
-from otpy._distribution.codec import PLAIN, DecodeError, decode, decode_exact, encode_stored
+from otpy._distribution.codec import DecodeError, decode, decode_exact, encode_stored
 from otpy._distribution.codec._copying import needs_no_copy
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime._current import current
 from otpy._runtime._mistakes import warn_once
 from otpy._runtime.delivery import answer_later

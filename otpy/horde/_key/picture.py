@@ -12,7 +12,7 @@ from itertools import chain, count, islice
 from operator import is_
 from typing import Any, NamedTuple
 
-from otpy._distribution.codec import PLAIN
+from otpy._distribution.codec.format import PLAIN
 from otpy.horde._key.contents import (
     RESOURCE,
     attributes_of,

@@ -18,7 +18,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from otpy._behaviours._read_only import DATA_CLASS_MARKS, is_of_program
-from otpy._distribution.codec import PLAIN
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime.node import Node
 from otpy._runtime.signatures import annotations
 from otpy._system.thread_locks import RLock

@@ -9,7 +9,6 @@ from typing import Any
 from otpy._distribution._machines.overlapping_partitions import (
     Disconnect,
     OverlappingPartitions,
-    Reconnect,
 )
 from otpy.terms.pid import Creation
 
@@ -99,9 +98,9 @@ class Network:
         self.rejoin(end, self.machines[end].down(str(there)))
         self.tell(end)
 
-    def rejoin(self, node: int, effects: Iterable[Reconnect]) -> None:
-        for effect in effects:
-            self.connect(pair(node, int(effect.peer)))
+    def rejoin(self, node: int, peers: Iterable[str]) -> None:
+        for peer in peers:
+            self.connect(pair(node, int(peer)))
             self.tell(node)
 
     def look(self, node: int) -> None:

@@ -12,7 +12,6 @@ from otpy._distribution._machines.overlapping_partitions import (
     Disconnect,
     OverlappingPartitions,
     Peer,
-    Reconnect,
 )
 from otpy.terms.pid import Creation
 from tests.distribution.pure.overlapping import SETTLE, Network, Pair
@@ -77,7 +76,7 @@ def test_who_is_kept_out_is_let_in_when_the_two_see_each_other() -> None:
     machine.check(0.0, {})
     assert machine.check(1.0, {"1": 1.0, "2": 1.0}) == [Disconnect("2", "1")]
     assert machine.down("2") == []
-    assert machine.on_report("1", ["2"]) == [Reconnect("2")]
+    assert machine.on_report("1", ["2"]) == ["2"]
 
 
 def test_who_is_kept_out_is_let_in_when_the_other_is_gone() -> None:
@@ -86,7 +85,7 @@ def test_who_is_kept_out_is_let_in_when_the_other_is_gone() -> None:
     machine.on_report("2", [])
     machine.check(0.0, {})
     machine.check(1.0, {"1": 1.0, "2": 1.0})
-    assert machine.down("1") == [Reconnect("2")]
+    assert machine.down("1") == ["2"]
 
 
 def test_the_centre_of_a_star_keeps_the_majority_of_its_raft_cluster() -> None:
@@ -100,7 +99,7 @@ def test_the_centre_of_a_star_keeps_the_majority_of_its_raft_cluster() -> None:
     assert machine.spared == [("1", "4")]
     assert machine.readmit([leaves]) == []
     machine.down("4")
-    assert machine.readmit([leaves]) == [Reconnect("2"), Reconnect("3")]
+    assert machine.readmit([leaves]) == ["2", "3"]
 
 
 def test_a_node_that_takes_no_part_breaks_no_pair() -> None:
@@ -194,20 +193,20 @@ class ForgetsWhomItKeepsOut(OverlappingPartitions):
 
 
 class LetsNobodyInAgain(OverlappingPartitions):
-    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[str]:
         if peer in self.peers and reachable is not None:
             self.peers[peer].reachable = dict.fromkeys(reachable)
         return []
 
 
 class KeepsOutForOneThatHasGone(OverlappingPartitions):
-    def down(self, peer: str) -> list[Reconnect]:
+    def down(self, peer: str) -> list[str]:
         self.peers.pop(peer, None)
         return []
 
 
 class LooksAtOneSide(OverlappingPartitions):
-    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[str]:
         every = reachable if peer == min(self.peers, default=peer) else None
         return super().on_report(peer, every)
 
