@@ -17,7 +17,6 @@ LITERAL_FORM = r"""0|-?[1-9][0-9]*|None|\(.*\)|b?'.*'|b?".*\""""
 
 
 def label_of(key: object) -> str:
-    """Return the label of a key."""
     if isinstance(key, UUID):
         return str(key)
     if not isinstance(key, str):

@@ -98,8 +98,8 @@ class Cluster:
         silent: Answer = {**SILENT, "state": "silent", "warnings": []}
         return [one if "state" in one else {**silent, **one} for one in found]
 
-    def trace(self, node: str, text: str, **options: Any) -> Generator[Answer, None, Answer]:
-        """Yield what a process handles and answers, until the trace ends; return why it has ended.
+    def trace(self, node: str, text: str, **options: Any) -> Generator[Answer]:
+        """Yield what a process handles and answers. The last item says why the trace has ``ended``.
 
         The options are those of ``tracing.trace``. To end the trace, close the generator.
         """
@@ -109,7 +109,7 @@ class Cluster:
         try:
             while "ended" not in (item := interruptible_get(items)):
                 yield item
-            return item
+            yield item
         finally:
             with self.node.attached():
                 process.exit(pid, KILL)

@@ -56,7 +56,7 @@ def _elections(node: Node) -> dict[str, bool]:
     found: dict[str, bool] = {}
     for kind in ("election", "lease", "raft"):
         try:
-            for one in node.listings.get(kind, _nothing)(False):
+            for one in node.listings[kind](False) if kind in node.listings else ():
                 found[one["name"]] = has_leader(one) or found.get(one["name"], False)
         except Exception:  # noqa: BLE001 - what it lists may end meanwhile
             continue
@@ -80,10 +80,6 @@ def _holders(node: Node, procs: list[Process]) -> list[dict[str, Any]]:
         for loop, since in found[:MAX_HOLDERS]
         for kind, name in loop.runs_as()
     ]
-
-
-def _nothing(own: bool) -> Iterator[dict[str, Any]]:
-    return iter(())
 
 
 def _lost(node: Node) -> dict[str, dict[str, Any]]:

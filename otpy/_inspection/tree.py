@@ -56,11 +56,10 @@ def _tops(node: Node) -> list[Process]:
     return [proc for proc in found.values() if behaviour_of(proc).parent not in found]
 
 
-def _item(
-    node: Node, proc: Process | None, child: Child | None, depth: int | None, all: bool
-) -> dict[str, Any]:
-    """Return the item of a process, or of a child that has none now."""
-    item: dict[str, Any] = {
+def _without_process(child: Child | None) -> dict[str, Any]:
+    """Return what a supervisor's record says about a child."""
+    last_end, last_reason = child.ends[-1] if child is not None and child.ends else (None, None)
+    return {
         "pid": None,
         "id": None if child is None else plain(child.id),
         "name": None,
@@ -70,13 +69,18 @@ def _item(
         "doing_seconds": None,
         "queued": 0,
         "restarts": 0 if child is None else max(0, child.starts - 1),
-        "last_reason": None,
-        "last_end": None,
+        "last_reason": last_reason,
+        "last_end": last_end,
         "count": 1,
         "children": [],
     }
-    if child is not None and child.ends:
-        item["last_end"], item["last_reason"] = child.ends[-1]
+
+
+def _item(
+    node: Node, proc: Process | None, child: Child | None, depth: int | None, all: bool
+) -> dict[str, Any]:
+    """Return the item of a process, or of a child that has none now."""
+    item = _without_process(child)
     if proc is None:
         return item
     did = work(node, proc)
@@ -165,15 +169,11 @@ def _group(node: Node, children: list[Child]) -> dict[str, Any]:
     first = [node.procs.get(child.pid) for child in children[:SHOWN_KEYS] if child.pid is not None]
     keys = [key for proc in first if proc is not None and (key := key_of(proc)) is not None]
     used = {key: sum(one[key] for one in isolated) for key in ("memory_bytes", "cpu_seconds")}
-    return ({"keys": keys} if keys else {}) | {
+    return _without_process(children[0]) | {
+        **({"keys": keys} if keys else {}),
         **({"os_process": {"pid": None, **used}} if isolated else {}),
-        "pid": None,
         "id": None,
-        "name": None,
-        "class": _class_of_spec(children[0]),
-        "kind": children[0].spec.type,
         "doing": None,
-        "doing_seconds": None,
         "queued": None,
         "restarts": restarts,
         "last_reason": None if last is None else last[1],

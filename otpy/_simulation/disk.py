@@ -155,17 +155,14 @@ class DiskFolder:
         """Do nothing, because no other node uses this disk."""
 
     def remove(self, name: str) -> None:
-        """Remove a file if it is there."""
         if name in self.names():
             self._disk.remove(f"{self._path}/{name}")
 
     def names(self) -> list[str]:
-        """Return the names of the files, sorted."""
         start = f"{self._path}/"
         return [name[len(start) :] for name in self._disk.names() if name.startswith(start)]
 
     def read(self, name: str) -> bytes:
-        """Return the content of a file. Raises ``FileNotFoundError``."""
         return self._disk.read(f"{self._path}/{name}")
 
     def put(self, name: str, data: bytes) -> None:

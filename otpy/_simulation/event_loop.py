@@ -150,7 +150,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.TimerHandle:
-        """Run a callback in ``delay`` virtual seconds."""
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def call_at(
@@ -172,7 +171,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return timer
 
     def time(self) -> float:
-        """Return the time of the node's clock, in seconds."""
         return self.node.clock.now()
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
@@ -242,7 +240,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     # Futures and tasks.
 
     def create_future(self) -> asyncio.Future[Any]:
-        """Return a new future of this loop."""
         return NumberedFuture(next(self._numbers), loop=self)
 
     def create_task(
@@ -261,11 +258,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return task
 
     def set_task_factory(self, factory: Any) -> None:
-        """Create tasks with ``factory(loop, coro, ...)``; None restores the default."""
         self._factory = factory
 
     def get_task_factory(self) -> Any:
-        """Return the factory that ``set_task_factory`` was given."""
         return self._factory
 
     def run_in_executor(
@@ -312,11 +307,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return running_loop() is self
 
     def is_closed(self) -> bool:
-        """Return whether ``close`` was called."""
         return self._closed
 
     def close(self) -> None:
-        """Accept no more callbacks."""
         self._closed = True
 
     async def shutdown_asyncgens(self) -> None:
@@ -332,11 +325,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     # Errors.
 
     def set_exception_handler(self, handler: ExceptionHandler | None) -> None:
-        """Call ``handler(loop, context)`` for unhandled errors; with None they are logged."""
         self._handler = handler
 
     def get_exception_handler(self) -> ExceptionHandler | None:
-        """Return the handler that ``set_exception_handler`` was given."""
         return self._handler
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
@@ -347,7 +338,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         LOG.error("\n".join([text, *rest]), exc_info=error or False)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Pass an unhandled error to the exception handler."""
         if self._handler is None:
             self.default_exception_handler(context)
             return
@@ -359,11 +349,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             )
 
     def get_debug(self) -> bool:
-        """Return whether asyncio's debug mode is on."""
         return self._debug
 
     def set_debug(self, enabled: bool) -> None:
-        """Switch asyncio's debug mode, in which handles and tasks record where they were made."""
         self._debug = enabled
 
 

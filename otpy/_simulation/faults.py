@@ -191,21 +191,3 @@ def check_nodes(what: str, concerned: tuple[str, ...], nodes: Nodes) -> None:
 def lasts(fault: Fault) -> float:
     """Return the seconds until a fault is over."""
     return 0.0 if isinstance(fault, Break) else in_seconds(fault.seconds)
-
-
-__all__ = [
-    "KINDS",
-    "SKEW",
-    "Break",
-    "Busy",
-    "ClockSkew",
-    "Crash",
-    "Fault",
-    "OneWay",
-    "Partition",
-    "Pause",
-    "Schedule",
-    "draw_fault",
-    "draw_schedule",
-    "lasts",
-]

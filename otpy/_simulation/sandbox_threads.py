@@ -110,14 +110,12 @@ class SimulatedLock(_Lock):
             self._waiting.pop(number, None)
 
     def release(self) -> None:
-        """Release the lock. Raises ``RuntimeError`` if it is not held."""
         self._lock.release()
         # Wake every waiting process. If only one were woken and then ended, the others would hang.
         for wake in list(self._waiting.values()):
             wake(lambda: None)
 
     def locked(self) -> bool:
-        """Return whether the lock is held."""
         return self._lock.locked()
 
     def _at_fork_reinit(self) -> None:
@@ -145,7 +143,6 @@ class SimulatedRLock(_Lock):
         return True
 
     def release(self) -> None:
-        """Undo one ``acquire``. Raises ``RuntimeError`` if the caller does not hold the lock."""
         if not self._is_owned():
             raise RuntimeError("cannot release un-acquired lock")
         self._count -= 1
@@ -156,7 +153,6 @@ class SimulatedRLock(_Lock):
     # Methods that ``threading.Condition`` calls.
 
     def locked(self) -> bool:
-        """Return whether anybody holds the lock."""
         return self._block.locked()
 
     def _is_owned(self) -> bool:
@@ -201,7 +197,6 @@ class SimulatedThread(threading.Thread):
 
     @property
     def native_id(self) -> int:
-        """The same number as ``ident``."""
         return self._number
 
     def is_alive(self) -> bool:
@@ -209,11 +204,9 @@ class SimulatedThread(threading.Thread):
         return self._alive()
 
     def start(self) -> None:
-        """Raise ``RuntimeError``, because the thread already runs."""
         raise RuntimeError(f"{self!r} runs: it stands for a process")
 
     def join(self, timeout: float | None = None) -> None:
-        """Raise ``RuntimeError``. To wait for a process, monitor it."""
         raise RuntimeError(f"cannot join {self!r}: it stands for a process; monitor that")
 
 

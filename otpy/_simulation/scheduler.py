@@ -37,11 +37,9 @@ class VirtualClock:
         self.jumped = 0.0  # seconds by which the wall clock is ahead of ``time``
 
     def now(self) -> float:
-        """Return the time in seconds."""
         return self.time
 
     def wall(self) -> float:
-        """Return the seconds since the epoch."""
         return self.time + self.jumped
 
     def boottime(self) -> float:
@@ -59,14 +57,12 @@ class NodeClock:
         self.skewed = False  # stays True, as the gained or lost time remains
 
     def now(self) -> float:
-        """Return the time in seconds."""
         time = self._base.time
         return self._shown + (time - self._since) * self.rate if self.skewed else time
 
     boottime = now
 
     def wall(self) -> float:
-        """Return the seconds since the epoch."""
         return self.now() + self._base.jumped
 
     def run_at(self, rate: float) -> None:
@@ -125,7 +121,6 @@ class RandomQueue(deque[GreenProcess]):
         self.extend(others)
 
     def resume(self, node: Node) -> None:
-        """Undo ``pause``."""
         self.extend(self.paused.pop(node, ()))
 
     def popleft(self) -> GreenProcess:

@@ -93,7 +93,6 @@ class History:
         self._holders = seen
 
     def lines(self) -> list[str]:
-        """Return the events as text."""
         return [str(event) for event in self.events]
 
 

@@ -42,25 +42,6 @@ TYPES = {
     ".css": "text/css",
     ".svg": "image/svg+xml",
 }
-QUERY = frozenset(
-    (
-        "node",
-        "match",
-        "sort",
-        "kind",
-        "event",
-        "of",
-        "open",
-        "internal",
-        "horde",
-        "function",
-        "state",
-        "incarnation",
-        "key",
-        "class",
-        "row",
-    )
-)
 MAX_TEXT = 2_000  # characters of one part of a query
 MAX_BODY_BYTES = 10_000  # bytes of a request for an action
 
@@ -141,7 +122,6 @@ class Observer:
 
 
 def refused(why: str, status: int = 403) -> Response:
-    """Return the answer to a request that is not granted."""
     return PlainTextResponse(f"{why}\n", status, SAFE)
 
 
@@ -158,7 +138,7 @@ async def _live(observer: Observer, request: Request, may: Collection[str]) -> R
     name = request.path_params["page"]
     if name not in pages.PAGES:
         return refused("No such page.", 404)
-    query = {key: value[:MAX_TEXT] for key, value in request.query_params.items() if key in QUERY}
+    query = {key: value[:MAX_TEXT] for key, value in request.query_params.items()}
     return stream(_poll_page(observer.poller, name, query, sorted(may)))
 
 

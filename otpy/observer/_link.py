@@ -126,7 +126,6 @@ def is_foreign(request: Request) -> bool:
 
 
 def is_address(host: str) -> bool:
-    """Return whether a host is an IP address."""
     try:
         ipaddress.ip_address(host)
     except ValueError:

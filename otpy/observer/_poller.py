@@ -18,7 +18,7 @@ from concurrent.futures import Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from otpy._distribution.mesh import Mesh
 from otpy._inspection.cluster import Answer, Cluster
@@ -183,17 +183,16 @@ class ClusterPoller:
             return _ask(self.cluster, question, asked, ANSWER_TIMEOUT, **options)
 
         key = (question, asked, tuple(sorted(options.items())))
-        found: list[Answer] = self._shared(key, answers, COST_FACTOR if costly else 0)
-        return found
+        return self._shared(key, answers, COST_FACTOR if costly else 0)
 
     def node_with(self, incarnation: str) -> str | None:
         """Return the node that has an incarnation, or None if it has restarted or is silent."""
         present, known = self.present(), _incarnations(self.cluster)
         return next((name for name in present if known.get(name) == incarnation), None)
 
-    def _shared(
-        self, key: Any, ask: Callable[[], Any], share: int = 0, age: float = MAX_ANSWER_AGE
-    ) -> Any:
+    def _shared[T](
+        self, key: Any, ask: Callable[[], T], share: int = 0, age: float = MAX_ANSWER_AGE
+    ) -> T:
         """Return what ``ask`` returns, or what it returned a moment ago."""
         now = clocks.monotonic()
         with self._lock:
@@ -216,7 +215,7 @@ class ClusterPoller:
                 raise
             asked.seconds = clocks.monotonic() - now
             asked.answers.set_result(answers)
-        return asked.answers.result()
+        return cast("T", asked.answers.result())
 
     # Nodes.
 
@@ -226,8 +225,7 @@ class ClusterPoller:
         ``silent_since`` is None, or the time since which a node has not answered. Its figures are
         then the last ones that are known.
         """
-        rows: list[Answer] = self._shared("nodes", self._read_nodes)
-        return rows
+        return self._shared("nodes", self._read_nodes)
 
     def present(self) -> list[str]:
         """Return the names of the nodes that answer."""
@@ -303,10 +301,7 @@ class ClusterPoller:
 
     def history(self) -> dict[str, list[list[Any]]]:
         """Return the records of the last hour of each node; see ``_inspection/figures.py``."""
-        found: dict[str, list[list[Any]]] = self._shared(
-            "history", self._read_history, age=HISTORY_EVERY
-        )
-        return found
+        return self._shared("history", self._read_history, age=HISTORY_EVERY)
 
     def _read_history(self) -> dict[str, list[list[Any]]]:
         present = self.present()
@@ -323,8 +318,7 @@ class ClusterPoller:
 
     def events(self) -> list[Answer]:
         """Return the latest events of all nodes, the newest first; each has its ``node``."""
-        found: list[Answer] = self._shared("events", self._read_events)
-        return found
+        return self._shared("events", self._read_events)
 
     def events_failed(self) -> dict[str, str]:
         """Return the nodes whose events could not be read the last time, with the reason."""

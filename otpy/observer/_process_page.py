@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from otpy._inspection._key_labels import key_from
-from otpy._inspection._stored import merged_stored
+from otpy._inspection.merging import merged_stored
 from otpy.observer._event_texts import describe_event
 from otpy.observer._poll import Poll
 from otpy.observer._texts import node_of, short_node

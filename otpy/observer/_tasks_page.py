@@ -91,8 +91,7 @@ def _sample(poller: ClusterPoller, horde: HordeTasks) -> Sample:
 
     The sample is cached for ``COST_FACTOR`` times as long as it took to read, to limit the load.
     """
-    sample: Sample = poller._shared(("tasks", horde.name, *horde.nodes), horde.sample, COST_FACTOR)
-    return sample
+    return poller._shared(("tasks", horde.name, *horde.nodes), horde.sample, COST_FACTOR)
 
 
 def _fits(task: Data, query: Mapping[str, str]) -> bool:

@@ -28,7 +28,6 @@ class Trace:
             self.receiver = process.spawn(receive_trace, node, order["of"], options, put)
 
     def close(self) -> None:
-        """End the trace."""
         if self.receiver is not None:
             with self.node.attached():
                 process.exit(self.receiver, KILL)

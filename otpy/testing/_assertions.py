@@ -47,7 +47,6 @@ class Probing(Generic[T]):
         self._error: AssertionError | None = None
 
     def saw(self, value: T) -> None:
-        """Record the result of a probe."""
         self._value, self._error = value, None
 
     def failed(self, error: AssertionError) -> None:
@@ -132,7 +131,6 @@ class Expected:
         self.where = where
 
     def matches(self, message: Any) -> bool:
-        """Return whether a message is as expected."""
         if self.kinds:
             meant = is_a(message, self.kinds)
         else:

@@ -1,9 +1,6 @@
 """A test on a node of its own, with the features that ExUnit gives a test.
 
-A test ends in this order. The test's process exits with "shutdown", which ends the processes linked
-to it. The children of ``start_supervised`` stop, the last first. The ``on_exit`` callbacks run, the
-last first, each in its own process. Processes of the test that still run are reported as failures.
-The node stops. Any error in these steps fails the test.
+The fixture ``node`` describes the order in which a test ends.
 """
 
 import asyncio
@@ -149,10 +146,6 @@ def _generator(fn: Callable[..., AsyncGenerator[Any]]) -> Any:
     return run
 
 
-class Failures(list[str]):
-    """The errors at the end of a test."""
-
-
 def _start_node(options: dict[str, Any] | None) -> Node:
     """Start the node of a test. It has a mesh only if there are ``options`` of ``start_node``."""
     name = "test@127.0.0.1"
@@ -206,19 +199,13 @@ class Case:
         finally:
             THREAD.proc = before
 
-    # During the test.
+    # The functions that the fixtures of ``plugin.py`` return and describe.
 
     def _check_caller(self, what: str) -> None:
         if current() is not self.test:
             raise BadArgument(f"{what} can only be invoked from the test process")
 
     def start_supervised(self, child: Any, **overrides: Any) -> Any:
-        """Start a child under the test's own supervisor: ``start_supervised!/2``.
-
-        Return the child's pid. ``overrides`` replace fields of its specification:
-        ``restart="temporary"``. Raises ``BadChildSpec`` (with "duplicate_child_name" for an id that
-        is in use) and ``StartError``. In a coroutine: ``await start_supervised(...)``.
-        """
         self._check_caller("start_supervised")
         spec = supervisor.child_spec(child, **overrides)
         if running_loop() is not None:
@@ -241,10 +228,6 @@ class Case:
             raise _duplicate(spec.id) from failed
 
     def start_link_supervised(self, child: Any, **overrides: Any) -> Any:
-        """Run ``start_supervised``, and link the child to the test: ``start_link_supervised!/2``.
-
-        In a coroutine: ``await start_link_supervised(...)``.
-        """
         self._check_caller("start_link_supervised")
         started = self.start_supervised(child, **overrides)
         if running_loop() is not None:
@@ -253,11 +236,6 @@ class Case:
         return started
 
     def stop_supervised(self, child_id: Any) -> Any:
-        """Stop a child of ``start_supervised`` and delete its specification.
-
-        This is ``stop_supervised!/1``. Raises ``ChildError("not_found")``. In a coroutine:
-        ``await stop_supervised(...)``.
-        """
         self._check_caller("stop_supervised")
         if running_loop() is not None:
             return blocking(self._stop_child, child_id)
@@ -277,11 +255,6 @@ class Case:
                 raise
 
     def on_exit(self, callback: Callable[[], Any], ref: Any = None) -> None:
-        """Run ``callback()`` after the test, in a process of its own: ``on_exit/2``.
-
-        The latest callback runs first. A callback with the same ``ref`` as an earlier one takes its
-        place.
-        """
         self._check_caller("on_exit")
         if not callable(callback):
             raise BadArgument(f"on_exit({shown(callback)}): expected a function without arguments")
@@ -289,9 +262,9 @@ class Case:
 
     # After the test.
 
-    def close(self) -> Failures:
+    def close(self) -> list[str]:
         """End the test, and return its failures."""
-        failures = Failures()
+        failures: list[str] = []
         self.node.deadline.waits_for_tasks = False
         THREAD.proc = self._runner
         try:
@@ -310,7 +283,7 @@ class Case:
         failures.extend(self.threads.left_behind())
         return failures
 
-    def _end_test(self, failures: Failures) -> None:
+    def _end_test(self, failures: list[str]) -> None:
         test = self.test
         if test.alive:
             refs = [process.monitor(pid) for pid in self._servers_of(test)]
@@ -337,7 +310,7 @@ class Case:
         self.end_reported = True
         return f"** (EXIT from {self.test.pid!r}) {shown_reason(self.test.reason)}"
 
-    def _stop_children(self, failures: Failures) -> None:
+    def _stop_children(self, failures: list[str]) -> None:
         if self._supervisor is None or not process.alive(self._supervisor):
             return
         process.unlink(self._supervisor)
@@ -346,7 +319,7 @@ class Case:
         except CallTimeout:
             failures.append(f"supervisor shutdown timed out after {self.stop_timeout} s")
 
-    def _run(self, callback: Callable[[], Any], failures: Failures) -> None:
+    def _run(self, callback: Callable[[], Any], failures: list[str]) -> None:
         _, ref = process.spawn_monitor(callback)
         down = _down(ref, None)
         if not is_word(down.reason, NORMAL):

@@ -66,7 +66,6 @@ class Channel:
         return frame
 
     def close(self) -> None:
-        """Close this end."""
         self.sock.close()
 
 

@@ -603,6 +603,3 @@ def _side(side: Iterable[str]) -> list[str]:
     if isinstance(side, str):
         raise BadArgument(f"{shown(side)}: expected a side, such as {{{shown(side)}}}")
     return sorted(side)
-
-
-__all__ = ["Cluster", "ClusterFailed"]

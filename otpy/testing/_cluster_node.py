@@ -165,7 +165,6 @@ async def _request_async(fn: Any, number: int) -> Any:
 
 
 def send_outcome(channel: Channel, number: int, how: str, value: Any) -> None:
-    """Send an outcome to the test."""
     try:
         data = encode(value, "value" if how == "ok" else "reason")
     except NotSendable as error:

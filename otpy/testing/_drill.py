@@ -456,6 +456,3 @@ def _lasting(during: During, undo: Callable[[], None]) -> None:
         _pass(during)
     finally:
         undo()
-
-
-__all__ = ["Drill", "DrillFailed", "DrillStore"]

@@ -30,7 +30,6 @@ class WitnessHandler(logging.Handler):
     """A handler that shows the witness each warning and error of the log."""
 
     def emit(self, record_: logging.LogRecord, /) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
-        """Record the text."""
         try:
             record(LOGGED, level=record_.levelname, text=self.format(record_))
         except Exception:  # noqa: BLE001 - as in every handler: logging must not raise

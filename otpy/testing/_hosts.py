@@ -110,7 +110,6 @@ class Hosts(Cluster):
 
     @property
     def records(self) -> Path:
-        """The file of the records."""
         return self.folder / "records"
 
     def disk(self, host: Host) -> Path:

@@ -25,7 +25,6 @@ class Reports(logging.Handler):
         self._records: list[logging.LogRecord] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keep one record."""
         self._records.append(record)
 
     @property
@@ -81,7 +80,6 @@ class Log(logging.Handler):
         self._lines: list[str] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keep one record's text."""
         self._lines.append(self.format(record))
 
     @property

@@ -14,7 +14,6 @@ EXIT_CODES = "exit codes: 0 done, 1 refused or failed, 2 usage error, 3 no node 
 
 
 def add_commands(commands: Any) -> None:
-    """Add both commands to those of ``otpy``."""
     about = "copy a running Raft cluster into a new file"
     add = commands.add_parser("backup", help=about, epilog=EXIT_CODES).add_argument
     add("cluster", metavar="CLUSTER", help="the name of the Raft cluster")

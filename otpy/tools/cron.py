@@ -57,7 +57,6 @@ ENTRY_ACTIONS = {
 
 
 def add_command(commands: Any) -> None:
-    """Add ``cron`` to the commands of ``otpy``."""
     parser: argparse.ArgumentParser = commands.add_parser(
         "cron", help="the jobs of a crontab", description="The jobs of a crontab."
     )

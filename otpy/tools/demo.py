@@ -34,14 +34,6 @@ class DemoFailed(Exception):
     """The cluster did not do what the demo shows."""
 
 
-class Ended(Exception):
-    """A signal has interrupted the demo."""
-
-    def __init__(self, number: int) -> None:
-        super().__init__(signal.Signals(number).name)
-        self.exit_code = 128 + number
-
-
 class Unread(Exception):
     """The output of the demo cannot be written, because its reader is gone."""
 
@@ -55,16 +47,13 @@ class Member:
     leader: str | None = None
     pid: str | None = None
     nodes: list[str] = field(default_factory=list[str])
-    changed: float = 0.0
 
     @property
     def alive(self) -> bool:
-        """True if the OS process runs."""
         return self.child.poll() is None
 
     @property
     def state(self) -> str:
-        """The state that the timeline shows."""
         if not self.alive:
             return "dead"
         if self.leader is None:
@@ -171,7 +160,6 @@ class Demo:
                 if event["event"] == "view":
                     member.leader, member.pid = event["leader"], event["pid"]
                     member.nodes = event["nodes"]
-                    member.changed = event["at"]
                 elif event["event"] == "gone":
                     member.child.wait()
         at: float | None = event.get("at")
@@ -276,13 +264,13 @@ class Demo:
 
 @contextmanager
 def _ended_by_signals() -> Generator[None]:
-    """Let SIGTERM and SIGHUP raise ``Ended`` in this block, so that the nodes are ended too."""
+    """Let SIGTERM and SIGHUP raise ``SystemExit``, so that the nodes are ended too."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
 
     def end(number: int, _frame: object) -> None:
-        raise Ended(number)
+        sys.exit(128 + number)
 
     before = {number: signal.signal(number, end) for number in existing("SIGTERM", "SIGHUP")}
     try:
@@ -296,8 +284,7 @@ def run(*, keep: bool = False, plain: bool = False) -> int:
     """Run the demo and return the exit code.
 
     The code is 0 if every step succeeded, also if Ctrl-C then ends a cluster that ``keep`` left
-    running. It is 1 if a step failed or the output cannot be written, and 128 plus the signal's
-    number if a signal interrupted the demo.
+    running. It is 1 if a step failed or the output cannot be written.
     """
     out: TextIO | None = sys.stdout
     if out is None:  # the process was started without a standard output
@@ -324,12 +311,8 @@ def _play(demo: Demo, keep: bool) -> int:
     except Unread as unread:
         sys.stderr.write(f"otpy demo: cannot write: {unread}\n")
         # Python flushes the rest of the buffer again when it exits, which must not fail.
-        nowhere = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(nowhere, sys.stdout.fileno())
-        os.close(nowhere)
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 1
-    except Ended as ended:
-        return ended.exit_code
     except KeyboardInterrupt:
         return 0 if played else 128 + signal.SIGINT
     finally:

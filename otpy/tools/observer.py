@@ -24,7 +24,6 @@ Requests without either get 401, and requests for an unknown host name get 403."
 
 
 def add_command(commands: Any) -> None:
-    """Add ``observer`` to the commands of ``otpy``."""
     parser: argparse.ArgumentParser = commands.add_parser(
         "observer",
         help="show the cluster in a browser",
@@ -108,7 +107,6 @@ class Refused(logging.Filter):
         self.logged = False
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Return whether to log the record."""
         if REFUSED not in record.getMessage():
             return True
         if not self.logged:

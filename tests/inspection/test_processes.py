@@ -175,12 +175,8 @@ def test_obet_07_a_child_that_starts_is_in_its_init(start):
 
 def taken(trace):
     """Return what a trace yields and returns."""
-    found = []
-    try:
-        while True:
-            found.append(next(trace))
-    except StopIteration as end:
-        return found, end.value
+    *found, end = trace
+    return found, end
 
 
 def test_cli_15_a_trace_has_messages_replies_and_their_time(start):

@@ -51,7 +51,6 @@ tell two versions of your function apart, so wait for the end of a deploy.
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the keys, and what to do with them."""
     parser.description = DESCRIPTION
     parser.add_argument("horde", metavar="HORDE", nargs="?", help="the name of a horde")
     parser.add_argument("cls", metavar="CLASS", nargs="?", help="Cart, or shop.Cart")
@@ -67,7 +66,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
-    """Do what the command line asks for."""
     if options.delete and options.key is None:
         raise CommandError("--delete needs a horde, a class and a key")
     if options.export and options.key is not None:

@@ -21,7 +21,6 @@ class Progress:
         self.columns = 0  # of the text on the screen
 
     def show(self, done: int) -> None:
-        """Draw the bar."""
         text = plural(done, self.thing)
         if self.total:
             total = max(self.total, done)

@@ -53,14 +53,12 @@ class Parser(BaseParser):
     """A parser whose errors are one line."""
 
     def fail(self, message: str) -> NoReturn:
-        """End the program with exit code 2."""
         name = self.prog.removeprefix("otpy ")
         complain(name, f"{message.removeprefix('argument ')}; see otpy {name} --help")
         sys.exit(MISUSED)
 
 
 def parser_of(name: str) -> argparse.ArgumentParser:
-    """Return the parser of a command."""
     module = COMMANDS[name]
     parser = Parser(
         prog=f"otpy {name}",

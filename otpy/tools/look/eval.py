@@ -18,7 +18,6 @@ LAYOUT = "\n\t"  # characters that a value or traceback of several lines may hav
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the node and the expression."""
     parser.add_argument("on", metavar="NODE", help="the node, such as b")
     parser.add_argument(
         "expression",

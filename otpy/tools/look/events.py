@@ -4,6 +4,7 @@ import argparse
 import queue
 import re
 import threading
+import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -26,7 +27,6 @@ Event = dict[str, Any]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the name of an event, and the options."""
     parser.add_argument(
         "event", nargs="?", metavar="NAME", type=_event_name, help="only events of this name"
     )
@@ -169,14 +169,13 @@ class Following:
 
     def _ask(self, node: str, latest: int | None, program: int | None) -> None:
         """Ask one node again and again. One that was started again has new numbers."""
-        pause = threading.Event()
         while True:
             options = {"since": latest or 0, "event": self.event, "wait": EVENT_WAIT}
             (one,) = self.cluster.ask(
                 "events", [node], EVENT_WAIT + self.cluster.timeout, **options
             )
             if one["error"]:
-                pause.wait(RETRY_PAUSE)
+                time.sleep(RETRY_PAUSE)
             elif program not in (None, one["os_pid"]):
                 latest, program = 0, one["os_pid"]
             else:

@@ -18,7 +18,6 @@ MAX_NAMES = 1_000_000  # names that a node returns
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the pattern."""
     parser.add_argument("pattern", nargs="?", default="", help="a part of the name, or shop-*")
     parser.add_argument(
         "--all", action="store_true", help="show all names, even if they do not fit the screen"

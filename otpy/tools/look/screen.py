@@ -13,7 +13,7 @@ import termios
 import tty
 from collections.abc import Sequence
 from contextlib import ExitStack
-from types import FrameType, TracebackType
+from types import FrameType
 from typing import Any
 
 from otpy.tools.look.text import cut
@@ -48,7 +48,6 @@ class Screen:
         self._after = ExitStack()
 
     def __enter__(self) -> "Screen":
-        """Take the screen."""
         after = self._after
         after.callback(os.close, self._read)
         after.callback(os.close, self._write)
@@ -58,9 +57,8 @@ class Screen:
         after.callback(self._send, END)
         for number in ENDINGS:
             after.callback(signal.signal, number, signal.signal(number, _end))
-        after.callback(
-            signal.signal, signal.SIGWINCH, signal.signal(signal.SIGWINCH, self._resized)
-        )
+        on_resize = signal.signal(signal.SIGWINCH, lambda _number, _frame: self.wake())
+        after.callback(signal.signal, signal.SIGWINCH, on_resize)
         tty.setcbreak(self.input)  # Ctrl-C stays a signal
         mode = termios.tcgetattr(self.input)
         mode[6][termios.VSUSP] = b"\x00"  # Ctrl-Z would leave the shell in this mode
@@ -68,21 +66,12 @@ class Screen:
         self._send(BEGIN)
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        """Give the screen back as it was."""
+    def __exit__(self, *_: object) -> None:
         self._after.close()
 
     def _send(self, text: str) -> None:
         sys.stdout.write(text)
         sys.stdout.flush()
-
-    def _resized(self, _number: int, _frame: FrameType | None) -> None:
-        self.wake()
 
     def wake(self) -> None:
         """Let ``key`` return. Any thread may call it."""

@@ -104,7 +104,6 @@ def called(row: Mapping[str, Any]) -> str:
 
 
 def count(number: int | None) -> str:
-    """Return a whole number."""
     return UNKNOWN if number is None else str(number)
 
 

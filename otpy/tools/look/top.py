@@ -3,6 +3,7 @@
 import argparse
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -42,7 +43,6 @@ Row = dict[str, Any]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the node, and the option for one table."""
     parser.add_argument("on", nargs="?", metavar="NODE", help="only this node, such as b")
     parser.add_argument("--once", action="store_true", help="print one table")
     parser.add_argument("--all", action="store_true", help="with --once, all processes")
@@ -111,7 +111,6 @@ def take(
 
 
 def cells(row: Row, short: Short) -> tuple[str, ...]:
-    """Return the cells of a process."""
     line = "" if row["line"] is None else f"  {row['line'].partition(' ')[0]}"
     return (
         short.pid(row["pid"]),
@@ -131,7 +130,7 @@ def silence(snapshot: Snapshot, short: Short) -> list[str]:
 
 
 def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: int) -> Snapshot:
-    """Take a snapshot of the first ``most`` processes, or at all."""
+    """Take a snapshot of all processes, or of the first ``most``."""
     if all:
         return take(cluster, of, None, timeout=ALL_TIMEOUT)
     return take(cluster, of, most)
@@ -152,18 +151,15 @@ def _stream(
     cluster: "Cluster", of: Sequence[str] | None, options: argparse.Namespace, output: Output
 ) -> int:
     """Print an object for each process, and for each node that does not answer, again and again."""
-    pause = threading.Event()
     while True:
         snapshot = _take_once(cluster, of, options.once and options.all, MAX_ROWS)
         at = clocks.unix_time()
-        for one in (
-            *snapshot.rows,
-            *({"node": one["node"], "error": one["error"]} for one in snapshot.silent),
-        ):
+        errors = [{"node": one["node"], "error": one["error"]} for one in snapshot.silent]
+        for one in (*snapshot.rows, *errors):
             output.object({"at": at, **one})
         if options.once:
             return PROBLEM if snapshot.silent else SUCCESS
-        pause.wait(REFRESH_INTERVAL)
+        time.sleep(REFRESH_INTERVAL)
 
 
 class Top:

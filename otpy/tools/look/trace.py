@@ -2,7 +2,6 @@
 
 import argparse
 import sys
-from collections.abc import Generator
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +20,6 @@ MESSAGE_WIDTH = 40  # columns
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the process, and when to end."""
     parser.add_argument("process", metavar="PROCESS", help="b.40, or a name or class")
     parser.add_argument(
         "--match", metavar="TEXT", default="", help="only messages that contain this string"
@@ -53,24 +51,16 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     end: dict[str, Any] = {"ended": "Ctrl-C"}
     with closing(cluster.trace(found.node, found.pid, **limits)) as events:
         try:
-            while (item := _next(events, end)) is not None:
+            for item in events:
+                if "ended" in item:
+                    end = item
+                    break
                 shown += 1
                 _print(item, short, output)
         except KeyboardInterrupt:
             pass
     complain("trace", f"{plural(shown, 'event')}; {_why(end, options)}")
     return PROBLEM if end.get("error") else SUCCESS
-
-
-def _next(events: Generator[Any, None, Any], end: dict[str, Any]) -> dict[str, Any] | None:
-    """Return the next event, or None after the last one. ``end`` then says why it was the last."""
-    try:
-        item: dict[str, Any] = next(events)
-        return item
-    except StopIteration as stop:
-        end.clear()
-        end.update(stop.value)
-        return None
 
 
 def _print(item: dict[str, Any], short: Short, output: Output) -> None:
@@ -88,7 +78,6 @@ def _print(item: dict[str, Any], short: Short, output: Output) -> None:
 
 
 def _why(end: dict[str, Any], options: argparse.Namespace) -> str:
-    """Return why a trace has ended."""
     if end.get("error"):
         why = str(end["error"])
         return f"the node {ERRORS[why]}" if why in ERRORS else clean(why)

@@ -28,7 +28,6 @@ Leads = Mapping[str, list[str]]  # for the pid of a leader, what it leads
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the root and the size of the tree."""
     parser.add_argument(
         "root", nargs="?", metavar="NODE|SUPERVISOR", help="b, or b.40, or a name or class"
     )

@@ -37,7 +37,9 @@ def early_options(words: Sequence[str], environment: Mapping[str, str]) -> Early
         elif word == "--no-once":
             once = False
     try:
-        forward = forwarded_of(" ".join(signals) or trimmed(environment.get("OTPY_FORWARD", "")))
+        forward = signals_to_forward(
+            " ".join(signals) or trimmed(environment.get("OTPY_FORWARD", ""))
+        )
     except ValueError:
         forward = frozenset[int]()
     return EarlyOptions(forward, once)
@@ -62,7 +64,7 @@ def stop_signal_of(text: str) -> int:
     return number
 
 
-def forwarded_of(text: str) -> frozenset[int]:
+def signals_to_forward(text: str) -> frozenset[int]:
     """Return the signals of a list with blanks or commas between them. Raises ``ValueError``."""
     names = text.replace(",", " ").split() or [""]
     numbers = frozenset(signal_of(trimmed(name)) for name in names)

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from otpy.election.store import TTL
-from otpy.tools.run._early_options import forwarded_of, stop_signal_of
+from otpy.tools.run._early_options import signals_to_forward, stop_signal_of
 from otpy.tools.run.options import (
     OPTIONS,
     Option,
@@ -104,7 +104,7 @@ LEAD_OPTIONS = (
         "--forward",
         "SIGNAL",
         "pass this signal on to the program, in place of otpy's own reaction; may be repeated",
-        forwarded_of,
+        signals_to_forward,
         frozenset(),
         more={"action": "append"},
     ),

@@ -6,8 +6,6 @@ from otpy.tools.run.options import for_node, parse
 from otpy.tools.run.pipe import Pipe
 from otpy.tools.run.program import Program
 
-__all__ = ["run_command"]
-
 
 def run_command(words: list[str], pipe: Pipe) -> int:
     """Run the tree that the command line names; return the exit code."""

@@ -25,7 +25,6 @@ class Causes(logging.Handler):
         self.text = ""  # which child failed last, and why
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Read one report."""
         report = originals_of(record)
         label, reason = report.get("label"), report.get("reason")
         if label == "shutdown":

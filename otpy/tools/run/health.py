@@ -157,7 +157,6 @@ def serve(address: tuple[str, int], health: Health) -> ProbeServer:
 
 
 def _metrics(node: Node | None, accept: str = "") -> Answer:
-    """Return the answer of ``/metrics``."""
     try:
         from otpy.metrics import _page
     except ImportError:

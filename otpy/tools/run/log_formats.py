@@ -41,7 +41,6 @@ class TextFormatter(logging.Formatter):
         super().__init__(TEXT_FORMAT)
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the lines of the record."""
         return escaped(super().format(record)).replace("\n", f"\n{INDENT}")
 
 
@@ -49,7 +48,6 @@ class JsonFormatter(logging.Formatter):
     """Writes a record as one JSON object, with the data of a crash report and of ``extra=``."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the record as one line."""
         fields: dict[str, Any] = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
@@ -71,7 +69,6 @@ class JsonFormatter(logging.Formatter):
 
 
 def formatter_of(log_format: str) -> logging.Formatter:
-    """Return the formatter for a value of ``--log-format``."""
     if log_format == "raw":
         return logging.Formatter(TEXT_FORMAT)
     return JsonFormatter() if log_format == "json" else TextFormatter()

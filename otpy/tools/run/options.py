@@ -126,14 +126,12 @@ def whole(least: int) -> Callable[[str], int]:
 
 
 def port_of(text: str) -> int:
-    """Return a port."""
     if not (text.isascii() and text.isdecimal() and int(text) <= MAX_PORT):
         raise ValueError(f"expected a port from 0 to {MAX_PORT}")
     return int(text)
 
 
 def seconds_of(text: str) -> float:
-    """Return a number of seconds."""
     try:
         seconds = float(text)
     except ValueError:
@@ -156,7 +154,6 @@ def limit_of(text: str) -> float:
 
 
 def truth_of(text: str) -> bool:
-    """Return True or False."""
     if text.lower() not in (*YES, *NO):
         raise ValueError("expected true or false")
     return text.lower() in YES
@@ -168,7 +165,6 @@ def or_none(convert: Callable[[str], Any]) -> Callable[[str], Any]:
 
 
 def address_of(text: str) -> tuple[str, int]:
-    """Return the host and the port of ``HOST:PORT``."""
     host, _, port = text.rpartition(":")
     if not host or not port:
         raise ValueError("expected HOST:PORT, as in 127.0.0.1:8080")
@@ -410,7 +406,6 @@ class Parser(BaseParser):
         self.given: set[str] = set()  # the flags that the command line has
 
     def fail(self, message: str) -> NoReturn:
-        """End the program with exit code 2."""
         print_to_stderr(f"{self.prog}: {message.removeprefix('argument ')}")
         sys.exit(MISUSED)
 
@@ -574,7 +569,6 @@ def _port_of(options: Options) -> int | None:
 
 
 def level_of(options: Options) -> int:
-    """Return the level of ``logging`` that ``--log-level`` names."""
     return logging.getLevelNamesMapping()[options.log_level.upper()]
 
 

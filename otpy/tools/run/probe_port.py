@@ -101,7 +101,6 @@ class _Request(BaseHTTPRequestHandler):
     """Answers one request."""
 
     def do_GET(self) -> None:
-        """Send a page."""
         server = self.server
         assert isinstance(server, ProbeServer)
         server.heard(self.connection)

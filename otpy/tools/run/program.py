@@ -76,11 +76,6 @@ LOG_TIMEOUT = 1.0  # seconds for log handlers at the end
 LOG = logging.getLogger("otpy.run")
 
 
-def _is_no_report(record: logging.LogRecord) -> bool:
-    """Return whether a log record is no report about a process."""
-    return not has_process_report(record)
-
-
 class Program(Host):
     """A run of a tree."""
 
@@ -105,7 +100,7 @@ class Program(Host):
         # True if the node has not stopped in time. The program then exits after its last log line.
         self.exits_at_once = False
         self.late: dict[Pid, str] = {}  # what still ran when the time for the stop was over
-        self.can_kill_late = True  # False if that includes a program of another user
+        self.are_late_killable = True  # False if that includes a program of another user
         self.orphan: str | None = None  # the problem for which --exit-on-orphan stops the program
 
     def run(self, tree: Any) -> int:
@@ -148,7 +143,8 @@ class Program(Host):
         if stop_on_hangup(lambda: self._signalled(signal.SIGHUP, None)):
             self.pipe.report("hangup", "stops")
         self.logging.keep()
-        self._read_reports()
+        # The reports of supervisors decide about the exit code, whatever else is logged.
+        HOOKS.readers["otpy.supervisor"] = self.causes
         self.pipe.report("nodes", options.nodes)
         if options.ops is not None:
             try:
@@ -166,10 +162,6 @@ class Program(Host):
     def load(self, tree: Any) -> Any:
         """Return the tree to start, or the function that returns it."""
         return find(tree) if isinstance(tree, str) else checked(tree, "the first argument")
-
-    def _read_reports(self) -> None:
-        """Let the reports of supervisors decide about the exit code, whatever else is logged."""
-        HOOKS.readers["otpy.supervisor"] = self.causes
 
     def _show(self, error: BaseException) -> None:
         """Write the traceback of an exception, whatever the module has done to ``logging``."""
@@ -381,12 +373,13 @@ class Program(Host):
     def kill_late(self, node: Node) -> None:
         self.pipe.report("stops", EXIT_TIME)
         self.late = self._still_running(node)
-        self.can_kill_late = all(is_killable(node.procs.get(pid)) for pid in self.late)
+        self.are_late_killable = all(is_killable(node.procs.get(pid)) for pid in self.late)
         if self.app is not None:  # the node kills what is left of an application
             node.deadline.killed_with_tree.update(self.late)
         if self.top is None:
             return
-        self.handler.addFilter(_is_no_report)  # each process would report that it was killed
+        # Each process would report that it was killed.
+        self.handler.addFilter(lambda record: not has_process_report(record))
         ended = process.monitor(self.top)
         top = node.procs.get(self.top)
         known_as = {self.top, None if top is None else top.name}
@@ -425,7 +418,7 @@ class Program(Host):
         texts = [one_line(text) for text in deadline.losses]
         if late or (over and not texts):
             what = ", ".join(late[:SHOWN_PROCESSES]) or self._unnamed()
-            verb = "killed" if self.can_kill_late else "gave up"
+            verb = "killed" if self.are_late_killable else "gave up"
             texts.insert(0, f"{verb} after {self.shutdown:g} s: {what}")
         if self.orphan is not None:
             cause = f"stopped by --exit-on-orphan: {one_line(self.orphan)}"
