@@ -300,7 +300,7 @@ class ClusterPoller:
     # What grows with time: each node sends only what is new.
 
     def history(self) -> dict[str, list[list[Any]]]:
-        """Return the records of the last hour of each node; see ``_inspection/figures.py``."""
+        """Return the records of the last hour of each node."""
         return self._shared("history", self._read_history, age=HISTORY_EVERY)
 
     def _read_history(self) -> dict[str, list[list[Any]]]:

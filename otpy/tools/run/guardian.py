@@ -24,6 +24,7 @@ import select
 import signal
 import socket
 import sys
+import time
 from contextlib import suppress
 from types import FrameType
 from typing import Any
@@ -56,6 +57,7 @@ FORWARDED = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIG
 JOB_CONTROL = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT)
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
+DUMP_TIME = 0.25  # seconds in which no further signal interrupts a program that dumps its stacks
 MAX_RESTARTS = 3  # restarts of a node that does not recover
 MAX_REPORT_BYTES = 1 << 16  # bytes of one report
 MAX_READS = 1000  # reads of one socket in a row, so that a flood cannot hold up the guardian
@@ -316,7 +318,7 @@ class Guardian:
                 self._end_all(number)
             elif number == signal.SIGABRT:
                 self._abort()
-            elif number != signal.SIGCHLD:
+            elif number not in (signal.SIGCHLD, STACKS):
                 for member in self._running():
                     os.kill(member.pid, number)
 
@@ -335,6 +337,7 @@ class Guardian:
             self.has_watchdog_fired = True  # systemd now waits for the end of the whole service
             for member in self.members:
                 member.due = None
+        time.sleep(DUMP_TIME)
         is_service = self.notifier.watchdog is not None or is_journal(sys.stderr)
         for member in self._running():
             if is_service and (where := member.places()):

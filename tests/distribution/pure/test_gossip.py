@@ -87,7 +87,8 @@ def test_a_stranger_says_nothing() -> None:
 
 
 def signed(data: bytes) -> bytes:
-    return MARK + speaker(B)._mac(data) + data  # pyright: ignore[reportPrivateUsage]
+    sender = speaker(B)
+    return MARK + sender._mac(data, sender.key) + data  # pyright: ignore[reportPrivateUsage]
 
 
 @pytest.mark.parametrize(
