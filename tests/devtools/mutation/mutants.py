@@ -1,4 +1,4 @@
-"""Which mutants there are, and a seeded sample of them. docs/tests.md states the rules."""
+"""Which mutants there are, and a seeded sample of them."""
 
 import ast
 import difflib
