@@ -77,27 +77,15 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
     | a request of ``sys`` | answers as a ``GenServer`` does |
 
     ``ProcessExit`` ends only this actor, whereas Pykka would stop all actors. Give
-    ``process.receive`` a type in the actor's code, or it may take one of Pykka's messages. An actor
-    that was started with ``ActorClass.start()`` is an ordinary thread to otpy: messages to its
-    ``self_pid()`` do not reach ``on_receive``.
+    ``process.receive`` a type in the actor's code, or it may take one of Pykka's messages.
 
-    **Starting.** A proxy needs a running actor. If an actor's ``__init__`` insists on a proxy,
-    start that actor in a second step, as in
-    ``supervisor.start_child(tree, pykka_child(Remote, player_ref.proxy()))``. If ``__init__``
-    raises, the supervisor's start raises ``StartError``, and a restart is tried again. Pykka calls
-    neither ``on_stop`` nor ``on_failure`` if ``__init__`` or ``on_start`` raises. To close a
-    resource however the actor ends, pass it to ``process.own``.
+    **Starting.** If ``__init__`` raises, the supervisor's start raises ``StartError``, and a
+    restart is tried again. Pykka calls neither ``on_stop`` nor ``on_failure`` if ``__init__`` or
+    ``on_start`` raises. To close a resource however the actor ends, pass it to ``process.own``.
 
     **Stopping.** A supervisor gives the actor five seconds to handle its waiting messages and run
     ``on_stop``, and then kills it without ``on_stop``. To give it longer, write
-    ``supervisor.child_spec(pykka_child(...), shutdown=30)``. ``otpy.run`` does not return when you
-    stop the actors yourself.
-
-    **Restarts.** When an actor fails, Pykka logs the exception, and otpy also logs the crash and
-    the restart. If an actor cannot go on without the state of an earlier one, pass
-    ``strategy="rest_for_one"`` to ``otpy.run``. A failure then restarts all later actors too, even
-    those that you have stopped. Their ``on_stop`` runs while the failed actor is dead, so release
-    your own resources there before you call another actor.
+    ``supervisor.child_spec(pykka_child(...), shutdown=30)``.
 
     **The actor's thread** is not named after the class, and is a daemon whatever
     ``use_daemon_thread`` says. By default, so are the threads that it starts.

@@ -11,9 +11,8 @@ change without losing an update::
     counters.add(statistics, ERRORS, 5)
     assert counters.exchange(statistics, ERRORS, 0) == 5  # reads and resets
 
-The integers live as long as anything refers to them. They do not wrap around, because Python's
-integers have no limit. ``add_get``, ``sub_get``, ``exchange`` and ``compare_exchange`` correspond
-to the functions of Erlang's ``atomics``.
+The integers do not wrap around. ``add_get``, ``sub_get``, ``exchange`` and ``compare_exchange``
+correspond to the functions of Erlang's ``atomics``.
 
 All functions raise ``BadArgument`` for an index that does not exist, and for a value that is not an
 int.

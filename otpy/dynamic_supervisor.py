@@ -6,8 +6,7 @@ their ids, so you can start the same class many times. It corresponds to Elixir'
 ``DynamicSupervisor`` and Erlang's ``simple_one_for_one``.
 
 The children stop in parallel. All of them get the exit signal "shutdown", and each then has its own
-``shutdown`` time to end. Starting and stopping take time in proportion to the number of children,
-but do not keep other green processes from running.
+``shutdown`` time to end.
 """
 
 from dataclasses import dataclass
@@ -324,18 +323,12 @@ def start_link(
 ) -> Pid:
     """Start a dynamic supervisor without children, linked to the caller, and return its pid.
 
-    - ``name`` lets you refer to the supervisor without its pid.
     - ``strategy`` can only be "one_for_one", which restarts just the child that has failed.
-    - ``max_restarts`` and ``max_seconds`` limit the restarts of all children together, as in
-      ``supervisor.start_link``.
+    - ``name``, ``green``, ``max_restarts`` and ``max_seconds`` are as in ``supervisor.start_link``.
     - ``max_children`` limits the number of children, including those that are being restarted. By
       default there is no limit.
     - ``extra_arguments`` are passed to every child's start function before the child's own
       arguments, at restarts too.
-    - ``green=True`` runs the supervisor on the thread that green processes share, which suits tens
-      of thousands of green children. By default it uses a thread of the node's pool, so green
-      processes cannot delay it. For a class, you can also write
-      ``class S(DynamicSupervisor, green=True)``.
 
     As ``module`` you can pass a subclass of ``DynamicSupervisor``, whose ``init`` gets ``arg``.
     That ``init`` then chooses all options except ``name`` and ``green``, so you cannot pass them

@@ -2,11 +2,11 @@
 
 Elixir's ``PartitionSupervisor``. Every function that takes a server accepts the address
 ``Via(partition_supervisor, (name, key))``. An int belongs to the partition
-``abs(key) % partitions``. Any other key is assigned by a hash that is the same in every run.
+``abs(key) % partitions``. Any other key is assigned by a hash that is the same in every run and on
+every node.
 
-The hash is also the same on every node and version of Python. The address works on the supervisor's
-own node, and never leads to a dead process: while a partition restarts, a call to it fails with
-"noproc".
+The address works on the supervisor's own node, and never leads to a dead process: while a partition
+restarts, a call to it fails with "noproc".
 """
 
 from collections.abc import Callable

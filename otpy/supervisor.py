@@ -1,27 +1,20 @@
 """Start processes under a supervisor, which restarts them when they fail.
 
 Pass your list of children to ``supervisor.start_link``. The supervisor starts them in order, and
-stops them in reverse order. It runs on threads of the node's pool, so a child that is slow to start
-delays only its own supervisor.
-
-**After a supervisor is killed**, its children may take a while to end, and keep their names until
-then. The restarted supervisor waits up to a second for each old child. This wait does not count as
-a restart.
+stops them in reverse order.
 
 **A supervisor answers no calls while it stops a child.** A child that is waiting for its own
 supervisor at that moment, even through other processes, would therefore deadlock. otpy ends such a
-child, and logs a warning. If the child traps exits, has ``every=`` or is a ``Leader``, its call
-raises ``CallExit`` instead. otpy cannot detect the deadlock if the wait leads through another node,
-a pool, or a thread or asyncio task of your own. The deadlock then lasts for the child's
-``shutdown`` time.
+child, and logs a warning. If the wait leads through another node, a pool or a thread of your own,
+the deadlock lasts for the child's ``shutdown`` time.
 
 **Standbys.** If a child's ``Global`` name is taken, the child waits as a *standby*, and takes over
 when the name becomes free. The same holds for a ``Via`` name whose registry has
 ``scope = "cluster"`` and ``monitor_name``. A child with a name in a ``horde.registry`` waits only
 when it is restarted, and its first start fails with "already_started".
 
-- ``supervisor.which_children`` shows the holder of the name in the field ``standby``. While nobody
-  holds the name, it shows the last known holder. A standby keeps its pid when it takes over.
+- ``supervisor.which_children`` shows the holder of the name in the field ``standby``. A standby
+  keeps its pid when it takes over.
 - A call to a standby's pid fails with ``("standby", holder)``. Casts and other messages are kept,
   and are handled after ``init``.
 - A "transient" standby ends when the holder ends with "normal".
@@ -30,9 +23,6 @@ when it is restarted, and its first start fails with "already_started".
 - Any other child restarts as a standby when it loses the name, even during its start. That restart
   does not count towards ``max_restarts``, and does not affect the child's siblings.
 - A standby does not take over while its tree drains or stops.
-- Each supervisor counts only the crashes of its own child. So if a singleton without ``backoff``
-  always crashes right after its start, it may move from node to node until all supervisors have
-  given up.
 """
 
 import threading
@@ -628,9 +618,8 @@ def start_link(
     ``supervisor.start_link([Stock, (Counter, 5)])``.
 
     **The supervisor stops when its caller ends,** even if the caller is a plain thread or asyncio
-    task that merely returns. If your program goes on after that, the log warns you. To start a tree
-    from such short-lived code, as in Streamlit's ``st.cache_resource``, call ``process.unlink`` on
-    the pid.
+    task that merely returns. To start a tree from such short-lived code, as in Streamlit's
+    ``st.cache_resource``, call ``process.unlink`` on the pid.
 
     - ``name`` lets you refer to the supervisor without its pid.
     - ``strategy`` says which children restart when one child fails. The default, "one_for_one",
@@ -643,9 +632,7 @@ def start_link(
       themselves and are not restarted. "any_significant" waits for one such child, and
       "all_significant" for all of them.
     - ``green=True`` runs the supervisor on the thread that green processes share, which suits tens
-      of thousands of green children. By default it uses a thread of the node's pool, so green
-      processes cannot delay it. For a class, you can also write
-      ``class S(Supervisor, green=True)``.
+      of thousands of green children.
 
     Instead of a list, you can pass a subclass of ``Supervisor``, whose ``init`` gets ``arg``. That
     ``init`` then chooses the strategy, the limit on restarts and ``auto_shutdown``, so you cannot

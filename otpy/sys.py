@@ -1,31 +1,22 @@
 """Inspection and control of running behaviours: OTP's ``sys``.
 
 Every function may raise ``CallExit``, and raises ``WouldBlockLoop`` in a coroutine. An invalid
-argument raises ``BadArgument``. If a process cannot do what it was asked for, it continues, and the
-caller gets ``CallExit``: ("unknown_debug", ...), ("unknown_system_msg", ...) or
-("not_sendable", why).
+argument raises ``BadArgument``. If a process cannot do what you ask, it keeps running, and you get
+``CallExit``.
 
 The following sections apply whenever you debug a process, with or without this module.
 
 ## Breakpoints
 
 You can put ``breakpoint()`` into a callback, even under ``otpy run``, or set a breakpoint in VS
-Code. The caller would normally time out while you think, so otpy suspends the timeouts of calls, of
-starts and of ``task.await_`` within the node for as long as the program is paused. When you
-continue, those timeouts begin again, and so do the clocks behind ``green_limit`` and the warnings
-about stalled callbacks. This works with ``pdb``, with the debuggers that build on it, and with
-debugpy, which is the debugger of VS Code and of some other editors.
+Code. While the program is paused in ``pdb`` or debugpy, otpy suspends the timeouts of calls, of
+starts and of ``task.await_`` within the node. They begin again when you continue.
 
-Other nodes know nothing of your breakpoint, so a call from another node times out as usual. So does
-a call to an isolated server that is at a breakpoint, because that server has its own OS process.
-Leases, ``stall_limit`` and the deadline of a stop do not wait for you either.
+A call from another node times out as usual, and so does a call to an isolated server. Leases,
+``stall_limit`` and the deadline of a stop do not wait for you either.
 
-Under ``pdb``, the rest of the program keeps running. But a prompt in a green process pauses all
-green processes, because they share a thread. For the same reason, a prompt in a coroutine pauses
-its event loop.
-
-debugpy pauses every thread that runs your code. If you call a server from the debug console, the
-server is therefore paused too, and your call times out.
+A prompt in a green process pauses all green processes, and a prompt in a coroutine pauses its event
+loop.
 
 ## Secrets
 
@@ -39,47 +30,29 @@ commands and the observer show. It recognizes:
 - the row that PostgreSQL quotes when a constraint is violated.
 
 For example, ``{"api_token": "abc123"}`` appears as ``{'api_token': '***'}``. The same string in a
-list or a tuple stays visible, because no name marks it as a secret. A field called ``token`` also
-stays visible if its value is a UUID or an int, not a string.
+list or a tuple stays visible, because no name marks it as a secret.
 
 A crash report has the state, the mailbox and the process dictionary only if otpy's logger is
-enabled for ``DEBUG``. The same goes for a callback's invalid result, and for a child's start
-argument unless that is a str, an int or a function, because both are often the state. The last
-message is always in the report.
+enabled for ``DEBUG``. The last message is always in the report.
 
-A record's ``otpy_report`` holds only scalars and redacted text, so a JSON formatter may copy it.
-In tests, the fixture ``capture_reports`` gives you the values themselves.
-
-otpy does not filter your own log calls, and a record's ``exc_info`` is the real exception. So a
-formatter or an error tracker that prints the exception itself shows any secret in its text, and
-can read the local variables of your functions, unless the class has ``hide_state=True``. It finds
-no variables in otpy's own frames.
+otpy does not filter your own log calls, and a record's ``exc_info`` is the real exception. So an
+error tracker sees any secret in its text, and can read your local variables unless the class has
+``hide_state=True``.
 
 ## Configuring the log
 
-By default, ``logging.config.dictConfig`` and ``fileConfig`` disable every existing logger that your
-configuration does not name. That would hide all crashes from you, so otpy's loggers go on logging
-warnings and errors, and drop only the lower levels. Under ``otpy run``, they keep the level that
-they had. If you do want to silence otpy, set a level on the logger ``otpy``, call
-``logging.disable``, or set ``disabled`` on one of otpy's loggers yourself.
+By default, ``logging.config.dictConfig`` disables every logger that your configuration does not
+name. That would hide all crashes from you, so otpy's loggers go on logging warnings and errors. If
+you do want to silence otpy, set a level on the logger ``otpy``.
 
 ## systemd's journal
 
 Under systemd, ``otpy run``, ``otpy.run`` and ``otpy lead`` put a prefix such as ``<3>`` before each
-warning and error. The journal takes the priority from that prefix, and removes it unless the unit
-has ``SyslogLevelPrefix=no``. Output to any other place gets no prefix.
+warning and error. The journal takes the priority from that prefix.
 
-Only otpy's own log handler adds the prefix. In a web worker, or if you replace that handler, every
-record has the priority "info". To get priorities there, use the log handler of the package
-``systemd-python``. The output of the program that ``otpy lead`` runs has the priority "info" too,
-so run ``journalctl`` without ``-p`` to see why that program has failed.
-
-When systemd's watchdog aborts a program, one line names the place where it hangs. If several
-threads are in your code, the line lists each place, the likeliest first. The line comes from the
-command's second OS process, which the function ``otpy.run`` lacks. So if a script hangs or dies of
-a signal, look for the stacks of its threads instead, which have the priority "info".
-
-An ordinary callback that hangs does not set the watchdog off, so give its server a ``stall_limit``.
+In a web worker, or if you replace otpy's log handler, every record has the priority "info". So does
+the output of the program that ``otpy lead`` runs, and so do the stacks of a program that hangs. To
+see those lines, run ``journalctl`` without ``-p``.
 """
 
 from collections.abc import Callable

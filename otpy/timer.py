@@ -1,9 +1,6 @@
 """Erlang's ``timer``: actions after a delay or at regular intervals.
 
-There is no timer server, because the node has timers of its own. These send messages to processes
-of this node. For any other action they start a process when the time comes; only ``send_interval``
-to a name or another node starts its process at once. Times are in seconds. Of these functions only
-``sleep`` waits.
+Times are in seconds. Of these functions only ``sleep`` waits.
 """
 
 from collections.abc import Callable

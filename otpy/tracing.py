@@ -1,9 +1,7 @@
 """Traces for OpenTelemetry: spans of calls and casts, and the context that goes with them.
 
-A span is made only inside of another one that is recorded, so that timers and heartbeats make no
-traces. The context of a span that is not recorded goes along, too, because it carries the decision
-not to sample. Within a node the whole context goes along, with its baggage; between nodes a
-``traceparent``, as the W3C defines it.
+otpy makes a span only inside of another one, so that timers and heartbeats make no traces. Within a
+node the whole context goes along, with its baggage. Between nodes only the ``traceparent`` does.
 
 A timer's message carries the context, too. But a timer that is armed while such a message is
 handled does not, so that a periodic job does not stay in one trace forever.
@@ -60,7 +58,7 @@ def start() -> None:
     ``horde.start_task`` and ``horde.tell`` continue the trace, and so do their ``then`` and
     ``on_error`` methods, even after a restart. They do not carry OpenTelemetry's baggage along. A
     saved task with ``after=`` may run days later, so it begins a new trace, which is linked to the
-    old trace. This is the only case in which otpy starts a trace itself.
+    old trace.
     """
     if TRACING.tracer is None:
         TRACING.tracer = _OpenTelemetry()

@@ -281,56 +281,34 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     can return ``Reply`` to replace the state, ``NoReply`` to answer later, or ``Stop`` to end the
     server.
 
-    **Mistakes that otpy refuses.** A line such as ``Auction.bid(5)`` that throws the request away
-    raises ``TypeError``. A method that assigns to the state's parameter without returning a new
-    state, that builds a ``Reply`` without ``return``, or that returns ``Ok`` or a generator, raises
-    ``BadArgument`` in the ``class`` statement. If the mistake depends on a helper, a decorator or
-    the type of the state, the start fails or the request crashes the server, and a durable server
-    saves nothing of that request. The checks for a discarded value and for an assignment read
-    bytecode, so they need CPython 3.15 or earlier.
+    A line that throws the request away raises ``TypeError``. otpy also refuses a method that
+    assigns to the state's parameter and returns no new state, or that builds a ``Reply`` without
+    returning it. These checks need CPython 3.15 or earlier.
 
     **Expected exceptions.** ``raises`` is an exception class, or a tuple of classes. If the method
     raises one of them, the exception is raised in the caller, or logged after a cast. The server
     continues, and keeps the changes that the method has already made. Any other exception crashes
-    the server. Two functions do not raise an expected exception: ``receive_response`` returns it as
-    the reason of an "error", and ``multi_call`` lists the node among those without a reply.
+    the server.
 
     **Requests that only read.** A durable server encodes its state after each request, to see
     whether the state has changed. ``read_only=True`` promises that the method changes nothing, so
-    the server skips that step, and the request costs the same at any size of state. The reply still
-    waits until the changes of earlier messages are saved. A method that overrides this one must
-    repeat the option.
-
-    - Under pytest and in a simulation, any server crashes with an ``AssertionError`` if its state
-      changes during such a method. The check does not look into the objects of libraries, such as
-      connections. If the method needs a cache, keep it in a ``cached_property``.
-    - In production, a node checks each such method only once, at its first request to a durable
-      server. If the state has changed, the node logs a warning and ignores the option. If a later
-      request changes the state in place, otpy does not notice, and the change may be lost. So may a
-      change that an asyncio task makes between two messages.
-    - If the method returns a new state, sets an alarm, starts a saved task or deletes the server,
-      otpy saves that as usual. It also saves the id of a request that has ``request_id=`` or comes
-      from ``horde.tell``, so such a request always writes to the database.
+    the server skips that step, and the request costs the same at any size of state. Under pytest
+    and in a simulation, a method that breaks the promise crashes with an ``AssertionError``. In
+    production, a node checks only the method's first request, and ignores the option if the state
+    has changed. A change that a later request makes in place may be lost. If the method needs a
+    cache, use a ``cached_property``.
 
     **Routers.** Suppose that a server passes requests on to other servers in ``handle_call``. This
     router would take a bare ``Auction.bid(5)`` for a request to one of its own methods, so wrap the
     request, as in ``("route", Auction.bid(5))``.
 
     **Types.** A return annotation may combine ``Reply``, ``NoReply`` and ``Stop`` with one plain
-    type, as in ``int | NoReply[Lot]``, where ``Lot`` is the type of the state. If the method is
-    async or returns one of these three results, mypy checks the reply only if the method's
-    annotations do not contain ``Any``.
-
-    If a later reply can have several types, put them inside ``Reply``, as in
-    ``Reply[Lot, int | str] | NoReply[Lot]``.
-
-    Type checkers cannot tell whether the pid to which you send a request belongs to a server of the
-    right class.
+    type, as in ``int | NoReply[Lot]``, where ``Lot`` is the type of the state. Type checkers cannot
+    tell whether a pid belongs to a server of the right class.
 
     **Deploys.** If the server's code lacks the method, needs another argument, or does not know one
     of the arguments, the call raises ``NotHandled`` with the reason ``("unknown_request", why)``.
-    The server keeps running. If the request was a cast, the server logs it and drops it. An unknown
-    argument is ignored only if it equals the default that the caller's code has for it.
+    The server keeps running. If the request was a cast, the server logs it and drops it.
 
     The decorator raises ``BadArgument`` if the method or an option is not valid.
     """

@@ -103,44 +103,28 @@ class ChildSpec(DataClass, frozen=True):
     - ``shutdown`` is the number of seconds that the child has to stop, "brutal_kill" to kill it at
       once, or "infinity". The default is 5 seconds for a worker, and "infinity" for a supervisor.
     - ``type`` is "supervisor" if the child is a supervisor itself, and otherwise "worker".
-    - ``modules`` names the child's code. The default is the class whose method ``start`` calls, or
-      the name of the function's module. "dynamic" means that the modules change while the child
-      runs.
+    - ``modules`` names the child's code. The default is the class or module of the start function.
     - ``significant=True`` lets the child's end stop the supervisor; see ``auto_shutdown`` in
       ``supervisor.start_link``.
     - ``backoff`` asks for a growing pause before each restart. Pass True, the seconds of the first
       pause, ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts
       do not count towards ``max_restarts``. False means no pause, and None leaves the choice to the
-      supervisor. With None, a singleton still pauses if it fails to start at a takeover, and the
-      node reports ``child_failing`` at once. A ``backoff`` does not make a "temporary" child
-      restart, so the start of such a child fails.
+      supervisor. A "temporary" child with a ``backoff`` is refused.
 
     If a permanent child ends normally, its supervisor logs an error, as in OTP. If you have given
-    the child a ``backoff``, such ends are expected, and get only a warning. ``Command``, ``every=``
-    and ``election=`` can imply ``backoff=True``, which does not count. For such a child, pass
-    another value, such as ``backoff=0.1``, or set the option on your own class.
+    the child a ``backoff`` yourself, such ends are expected, and get only a warning.
 
     **During a shutdown,** the child has ``shutdown`` seconds before the supervisor kills it.
     Whether its code can use that time depends on what the code is doing:
 
-    - A callback finishes if it computes, or if it waits for a reply, a task, a lock or
-      ``process.blocking``.
-    - A callback also finishes if it waits outside otpy, for example in ``time.sleep``, in
-      ``asyncio.sleep`` or on a socket. An async callback is not cancelled.
-    - A server then handles the messages that arrived before the shutdown, if a cast is among them
-      or if it has a ``terminate``. ``GenServer.terminate`` has the rules.
-    - The callbacks of such a server may also wait in ``process.sleep`` or ``process.receive``, for
-      as long as there is time. Any other server ends in these waits. But if a caller with
-      ``wait=True`` is waiting for its reply, the callback may finish, because that request could
-      not be sent to a successor any more.
-    - A call with ``timeout=None`` gets a limited time, which ``gen_server.call`` describes.
-    - Some servers never end in ``sleep`` or ``receive``: a server that traps exits or has
-      ``every=``, a ``Leader``, the server of a key in a horde, and a Pykka actor.
+    - A callback finishes if it computes, or if it waits for a reply, a task, a lock or anything
+      outside otpy. An async callback is not cancelled.
+    - A server then handles its waiting casts and runs ``terminate``, as ``GenServer.terminate``
+      describes. A server that has neither ends as soon as it waits in ``process.sleep`` or
+      ``process.receive``, unless it traps exits, has ``every=``, or is a ``Leader`` or the server
+      of a key.
     - A ``Task`` or a plain function ends as soon as it waits in any otpy function. If it is a
       coroutine, it is cancelled. An isolated ``Task`` can get a ``stop_signal`` instead.
-
-    A supervisor answers no calls while it stops a child. So a callback fails if it calls its own
-    supervisor at that moment.
     """
 
     id: Any
@@ -417,8 +401,7 @@ def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     does. With an election, a ``Task`` is "permanent" with ``backoff=True``, instead of "temporary".
 
     Type checkers find a misspelt option in ``(Class, {...})`` if you pass the pair to this
-    function. They also check ``Class.child_spec({...})`` and ``ChildSpec(...)``. In a plain list of
-    children they cannot find the mistake, and you get an exception when the list is used.
+    function, but not in a plain list of children.
 
     Raises ``BadChildSpec``. In Elixir, this is ``Supervisor.child_spec/2``.
     """

@@ -113,11 +113,7 @@ async def attached(node: Node | None = None) -> AsyncGenerator[Pid]:
     process.
 
     An asyncio task that you create in the block acts for the block's process, but cannot receive
-    its messages. When the block ends, even by an exception or a cancellation, that task goes on as
-    if you had created it just outside the block, and so do its callbacks and threads. So cancel it
-    yourself if it should end with the block. Only if the block's process was killed, or if the
-    server or the leader's term around the block has ended, does the task get ``ProcessExit`` at
-    its next ``send``, ``cast`` or ``broadcast``.
+    its messages. That task goes on after the block, so cancel it yourself if it should end there.
     """
     before = own_process()
     async with process(node, is_users_block=True) as me:

@@ -1,9 +1,8 @@
 """Applications: parts of a system that start and stop as a whole. Elixir's ``Application``.
 
-A list of children is enough for most programs. But suppose that yours has grown into several parts,
-such as a shop and the stock that it depends on, each with its own supervision tree. An
-*application* gives such a tree a name, settings and dependencies, so that otpy can start and stop
-the parts in the right order.
+A list of children is enough for most programs. But if yours has grown into several supervision
+trees, an *application* gives each tree a name, settings and dependencies, so that otpy can start
+and stop them in the right order.
 
 You write a class whose ``start`` method starts the tree::
 
@@ -32,8 +31,7 @@ can set in it. You can also give a specification in code, with ``application.loa
 otpy find it by name among the entry points of the group "otpy.applications".
 
 If the shop depends on another application, add ``applications = ["stock"]``. otpy then starts the
-stock before the shop, and stops it after the shop. The program in ``examples/shop`` has two
-applications.
+stock before the shop, and stops it after the shop.
 
 You can also name the class, as in ``otpy run shop:Shop``. The settings in ``pyproject.toml`` still
 apply then, unless you add ``--pyproject false``.
@@ -49,11 +47,10 @@ If the tree's top supervisor gives up after too many restarts, the application e
 you have started the application from code, its end is only logged. Use
 ``application.start("shop", "permanent")`` to stop the node in that case too.
 
-Each node has its own loaded applications, environments and running applications. Functions that
-read them send no message. Functions that start or stop an application call the process
-"application_controller"; in a coroutine they raise ``WouldBlockLoop``. A refused request raises
-``ApplicationError``, whose ``reason`` is OTP's. Before a node stops, it stops its applications in
-the reverse order of their start.
+Each node has its own applications and environments. Functions that start or stop an application
+raise ``WouldBlockLoop`` in a coroutine. A refused request raises ``ApplicationError``, whose
+``reason`` is OTP's. Before a node stops, it stops its applications in the reverse order of their
+start.
 """
 
 import inspect

@@ -16,19 +16,15 @@ A table has no such bottleneck, so use tables for caches, rate limits and settin
 
 A row is a tuple, one element of which is the row's key, by default the first. A named tuple works
 too, and keeps its class. ``ets.lookup`` returns a list, because some kinds of table allow several
-rows for a key. ``ets.new`` describes those kinds, and sorted tables too.
+rows for a key.
 
 A table lives in the memory of one node, so if you run four web workers, each has its own.
 
-Since processes share the table, take care when you change a row. Suppose that two processes both
-look up 5 packs of tea, and both insert 4: one sale is lost. ``ets.update_counter`` and
-``ets.update`` prevent that by changing the row atomically.
+If two processes both look up a row and then insert a changed one, one change is lost.
+``ets.update_counter`` and ``ets.update`` prevent that by changing the row atomically.
 
 Rows are not copied. For example, if you append to a list inside a row, every process sees the list
 change. Replace the row instead.
-
-You find a cache in ``examples/ets_cache``, and a rate limiter in ``examples/ets_rate_limiter``. If
-you only want to count a few things, see ``otpy.counters``.
 
 ## Owners
 
@@ -37,17 +33,13 @@ server calls ``ets.new`` in its ``init``, a crash of the server loses the rows, 
 ``NoTable`` until the server has restarted.
 
 The child ``(Table, {"name": "stock"})`` avoids that, because it only owns a public table and runs
-none of your code. List it before the servers that use the table. The program in
-``examples/durable_table`` fills such a table from SQLite, so that the rows also survive a restart
-of the program.
+none of your code. List it before the servers that use the table.
 
 ## Searching
 
-To find rows by something other than their key, you give a *pattern*. The simplest pattern is a
-function that takes a row and says whether it matches, as in the first example. A pattern can also
-be a tuple with one part for each element of the row. Each part is a value that the element must
-equal, a class that it must have, or a function that tests it. ``ANY`` matches everything, and a
-``Var`` marks an element that you want back::
+To find rows by something other than their key, you give a *pattern*. That is a function of the row,
+as in the first example, or a tuple with a pattern of ``registry.match`` for each element. ``ANY``
+matches everything, and a ``Var`` marks an element that you want back::
 
     from otpy import ets
     from otpy.ets import ANY, Var
@@ -59,8 +51,7 @@ equal, a class that it must have, or a function that tests it. ``ANY`` matches e
     ets.match_delete("sessions", (ANY, ANY, lambda seen: seen < 25))
     assert ets.tab2list("sessions") == [("cat", "web", 30)]
 
-Unlike a loop over a dict, a search never fails because another process writes meanwhile, since it
-sees a snapshot of the table.
+A search sees a snapshot of the table, so other processes may write meanwhile.
 
 ## Rules for all functions
 
@@ -72,9 +63,7 @@ them without ``await``. A read takes no lock.
 - Positions in a row count from 1.
 - Keys must be hashable, and 1, 1.0 and True are three different keys. The keys of an ordered table
   must also be comparable with each other, and there 1 and 1.0 are the same key.
-- Searches take the patterns of ``registry.match``, in place of Erlang's match specifications.
-- A write that the table's ``access`` forbids raises ``BadArgument``. Errors name the table, and
-  affect only the calling process.
+- A write that the table's ``access`` forbids raises ``BadArgument``.
 
 A text such as ``ets:lookup/2`` in this module names the function's counterpart in Erlang.
 """
@@ -134,8 +123,7 @@ def new(
 
     - "set": one row for each key.
     - "ordered_set": one row for each key, and the rows are sorted by key.
-    - "bag": several different rows for each key. To find duplicates among rows that differ only in
-      a list or dict, otpy has to compare them one by one.
+    - "bag": several different rows for each key.
     - "duplicate_bag": several rows for each key, even equal rows.
 
     ``access`` says who may use the table:
@@ -154,11 +142,7 @@ def new(
 
 
 def whereis(name: Name) -> Table | None:
-    """Return the table with this name, or None: ``ets:whereis/1``.
-
-    A lookup takes less time with the table than with its name. But if the table ends and another
-    one gets the name, only the name leads to the new one.
-    """
+    """Return the table with this name, or None: ``ets:whereis/1``."""
     found = current().node.own(Owners).named.get(local_key(name))
     return found if found is not None and found.owner.alive else None
 
@@ -198,8 +182,7 @@ def insert(table: AnyTable, rows: Row | list[Row]) -> None:
     and if one of its rows is invalid, none is inserted. Raises ``BadArgument`` for a row that is
     not a tuple, has no key, or has a key without a hash.
 
-    An insert into an ordered table moves the keys after the new one, so it takes longer the larger
-    the table is. Insert many rows as one list.
+    An insert into a large ordered table is slow, so insert many rows as one list.
     """
     found = writable(table, "insert")
     if type(rows) is tuple and len(rows) > found.at:

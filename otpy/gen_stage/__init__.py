@@ -44,9 +44,7 @@ Here all stages wait for the process ``b.9``, the consumer. The words after "whi
   ``gen_stage.demand(stage, "forward")``.
 - "asks for events itself": the subscription is manual, so the consumer gets events only when you
   call ``gen_stage.ask``.
-- "has no consumer", "has no producer": the neighboring stage has ended, or the subscription was
-  never made.
-- "has no consumer for the partition 1": that partition's buffer is full, and holds up the others.
+- "has no consumer", "has no producer": the neighboring stage has ended, or has never subscribed.
 """
 
 from collections.abc import Iterable, Iterator
@@ -128,8 +126,8 @@ class GenStage(GenServer[S], Generic[S]):
     **Stopping.** A stage that is stopped first *drains*: it finishes the events that are under way,
     for at most four fifths of its ``shutdown`` time. If that time is "infinity", as for a
     ``ConsumerSupervisor``, the stage drains until nothing has happened for two seconds. When the
-    whole program stops, the program's deadline limits the drain, and replaces the default
-    ``shutdown``. A class with ``drain=False`` does not drain, and stops like any ``GenServer``.
+    whole program stops, its deadline replaces the default ``shutdown``. A class with
+    ``drain=False`` does not drain, and stops like any ``GenServer``.
 
     If events are still left when the time is over, a warning gives their number. They reach neither
     ``handle_failed`` nor ``handle_done``, so a producer that commits its offset in ``handle_done``
@@ -146,12 +144,7 @@ class GenStage(GenServer[S], Generic[S]):
 
     The event waits in the producer until any consumer can read it. Only the event of a broadcast
     waits in the consumer. If that subscription ends first, the event is lost, and the log says so.
-
-    An unreadable event is not confirmed, and does not count towards ``max_deliveries``. If the
-    producer keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are
-    waiting, the consumer gets no further events in their place. If a producer cannot read the
-    ``selector`` or ``partition`` of a subscription, the subscription ends with
-    ``("unreadable", why)``.
+    Once 10,000 such events are waiting, the consumer gets no further events in their place.
     """
 
     _otpy_loop = StageLoop
@@ -345,20 +338,17 @@ def sync_subscribe(
     go to ``handle_failed`` in a broadcast, because the other consumers have had them already, and
     when the consumer's node is lost, because that consumer may still be running.
 
-    With ``max_deliveries``, the next consumer gets all unfinished events. The list that was being
-    handled is delivered one event at a time, to single out a bad event. An event that has crashed
+    With ``max_deliveries``, the next consumer gets all unfinished events. An event that has crashed
     ``max_deliveries`` consumers goes to the producer's ``handle_failed``. A shutdown of the
     consumer or its node does not count as a crash.
 
     A stage in the middle is a producer too, so its crash loses the events in its buffer. With
-    ``max_deliveries``, it gets their inputs again, because it confirms an event only once all
-    events that it has emitted in response are confirmed.
+    ``max_deliveries``, it gets their inputs again, unless all their outputs have been handled.
 
     **Other options.** ``partition`` names the consumer's partition in a ``PartitionDispatcher``.
     With a ``BroadcastDispatcher``, ``selector`` is a function that says whether the consumer wants
     an event. You can add options of your own, which ``handle_subscribe`` finds in
-    ``options.extra``. If otpy refuses such an option because it looks like a misspelling, pass it
-    in ``extra={...}``.
+    ``options.extra``.
 
     Raises ``BadArgument`` for an invalid option, and ``CallExit`` if the call to the consumer
     fails.

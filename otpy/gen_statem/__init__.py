@@ -1,9 +1,7 @@
 """GenStatem: a process that is a state machine. Erlang's ``gen_statem``.
 
-Some processes go through phases, and treat the same request differently in each. For example, an
-order accepts a payment while it is unpaid, and refuses a payment once it is closed. In a
-``GenServer``, every method would have to check the phase first. In a ``GenStatem``, you write one
-method for each phase instead.
+Some processes treat the same request differently in each phase of their life. In a ``GenStatem``,
+you write one method for each phase.
 
 The phase is called the machine's *state*, and everything else that the machine remembers is its
 *data*. This order has the states ``"unpaid"`` and ``"closed"``, and its data is the amount that is
@@ -45,8 +43,7 @@ The last argument of a result is an *action* for otpy to carry out, or a list of
 
 - ``Reply(from_, value)`` answers a call.
 - ``SetStateTimeout(900, "expire")`` delivers a ``StateTimeout`` event after 900 seconds, unless the
-  state has changed by then. That is why a paid order never expires, while a partly paid order still
-  does.
+  state has changed by then.
 - ``Postpone()`` puts the event aside until the state changes. For example, a connection can
   postpone requests while it is still connecting.
 
@@ -54,33 +51,20 @@ This module has all results and actions. Import ``Ok`` and ``Reply`` from here t
 classes of the same names in ``otpy`` are for a ``GenServer``. Annotate callbacks with
 ``EventType``, ``Result[State, Data]`` and ``InitResult[State, Data]``.
 
-You supervise a state machine like any server, but it cannot be a durable server. If your order must
-survive a restart, write it as a durable ``GenServer``, and keep the phase in a field of its state.
+You supervise a state machine like any server, but it cannot be a durable server.
 
 ## The order of events
 
-A machine handles one event at a time, and takes the next from the first of these that has one:
-
-1. Events that the last callback inserted with ``NextEvent``, in the order of the actions.
-2. After a change of state: the postponed events, the oldest first.
-3. Events that were inserted earlier.
-4. Timeouts of 0 seconds, in the order in which they were set.
-5. The mailbox, which also holds expired timeouts and system messages.
-
-These rules apply:
+Events that a callback inserts with ``NextEvent`` come first. After a change of state, the postponed
+events follow, the oldest first. Then come timeouts of 0 seconds, and last the mailbox.
 
 - The state changes when a ``NextState`` holds a state that is not equal to the present one. This
   cancels the state timeout and brings the postponed events back. ``RepeatState`` does neither.
 - Every event cancels the event timeout. A timeout that is cancelled or set anew never arrives, even
-  if it had expired. If several actions of one list, enter calls included, set the same timeout, the
-  last one counts.
+  if it had expired.
 - Replies are sent at once, in order. All other actions take effect only if the whole list is valid.
-  ``StopAndReply`` replies before ``terminate``, whereas a GenServer's ``Stop`` replies after it.
-- If a callback raises, the machine ends with the state and data from before the event. After an
-  invalid result or action it ends with the new ones.
-- With ``abs=True`` a timeout is an instant of ``process.monotonic_time``. If that has passed, it
-  goes behind the messages in the mailbox. Two that one list sets for the same instant arrive in
-  reverse order.
+- If a callback raises, the machine ends with the state and data from before the event.
+- With ``abs=True`` a timeout is an instant of ``process.monotonic_time``.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -12,17 +12,14 @@ gone end after 5 minutes. ``otpy_child_restarts_total``, ``otpy_leader_changes_t
 ``otpy_cron_runs_total`` start at 0, so that ``increase()`` sees the first event. A series of
 ``otpy_crashes_total`` begins with the first crash of its class.
 
-The keys of a horde are labelled by their class, never by the key. The histograms of a class begin
-with its first save or alarm.
+The keys of a horde are labelled by their class, never by the key.
 
 In ``otpy_task_attempts_total``, the outcome of a successful attempt is "done". That of an
 unsuccessful attempt is "retried" if another attempt follows, and "failed" if it was the last. The
 outcome is "blocked" if the function could not be called at all, for example because your release
 lacks it.
 
-Each node counts the saved tasks that it runs, and the tasks that it knows to be waiting for their
-turn there. A task that is planned for later does not count as waiting. For a while after a deploy,
-two nodes may count the same waiting task.
+A saved task that is planned for later does not count as waiting.
 """
 
 import asyncio

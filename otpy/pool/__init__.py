@@ -46,8 +46,7 @@ def start_link(
     ``size`` is the number of workers: by default one for each core if the class is isolated, else
     five. While all are busy, up to ``max_waiting`` requests wait. A further call raises
     ``CallExit(("pool_full", max_waiting))``, and a further cast is dropped; both are logged. A call
-    whose caller has given up while it waited is never handled. The class's ``max_queue`` does not
-    change how many requests may wait.
+    whose caller has given up while it waited is never handled.
 
     A worker is replaced after ``max_requests`` requests, which bounds a leak. A worker that takes
     more than ``timeout`` seconds for a request is killed, and the call raises

@@ -5,20 +5,16 @@ with ``name=Via(registry, ("rooms", 7))`` is then registered under the key 7. A 
 call ``registry.register`` itself, and store a value with its *entry*. In a ``"unique"`` registry, a
 key belongs to one process. In a ``"duplicate"`` registry, any number of processes can share a key.
 
-A registry consists of a supervisor and one or more *partitions*, and lasts as long as that
-supervisor. Each partition holds some of the entries, and has a process that is linked to their
-owners and removes the entries when they end. The functions of this module send these processes no
-request: they read the registry's dicts directly, and write under the partition's lock.
+A registry consists of a supervisor and one or more *partitions*, each of which is linked to the
+processes whose entries it holds.
 
-- A read never waits, and sees a snapshot. ``select`` sees a separate snapshot of each partition,
-  and in a duplicate registry of each key. When ``register`` returns, every process sees the entry.
-- By the time that anybody learns that a process has ended, the process is gone from ``lookup``,
-  ``match``, ``select``, ``keys`` and ``dispatch``, and its unique keys are free. Only ``count`` may
-  include it for an instant longer.
+- A read never waits, and sees a snapshot. When ``register`` returns, every process sees the entry.
+- By the time that anybody learns that a process has ended, its entries are gone and its unique keys
+  are free. Only ``count`` may include it for an instant longer.
 - If a partition crashes, its entries are lost, and their processes end unless they trap exits. In a
   unique registry, the other partitions restart too.
 - The functions that you pass as guards, or to ``update_value`` or ``dispatch``, run in the calling
-  process, outside the lock.
+  process.
 
 A text such as ``Registry.lookup/2`` in this module names the function's counterpart in Elixir.
 """
@@ -292,10 +288,7 @@ def count_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ())
 
 
 def count(registry: Name) -> int:
-    """Return the number of entries: ``Registry.count/1``.
-
-    The entries of a process that has just ended may still count.
-    """
+    """Return the number of entries: ``Registry.count/1``."""
     return sum(part.entries.size() for part in here(registry)[1].readable())
 
 

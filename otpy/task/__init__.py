@@ -6,13 +6,10 @@ so a server can take it in ``handle_info`` instead of waiting. A ``Down`` messag
 Functions that wait raise ``WouldBlockLoop`` in a coroutine, so write ``await aio.task.await_(...)``
 there.
 
-- A task is linked to its owner and monitored before its function begins.
 - If the owner ends, its tasks end. The tasks of ``task_supervisor.async_nolink`` and
   ``task_supervisor.async_stream_nolink`` are not linked, and go on.
-- A task begins with a copy of its starter's context variables, unless it runs on another node. To
-  run a plain function without them, start it as
-  ``task.async_(contextvars.Context().run, fn, *args)``. An isolated task gets only the variables
-  that can be named and copied.
+- A task begins with a copy of its starter's context variables, unless it runs on another node. An
+  isolated task gets only the variables that can be copied.
 - No message from a task arrives after ``task.await_`` has timed out, or after ``task.shutdown`` or
   ``task.ignore``.
 - When a supervisor stops a task, a coroutine is cancelled at once. A plain function that is blocked
@@ -58,13 +55,6 @@ asked = gen_server.send_request("prices", Prices.price("lamp"))
 supervisor.stop(tree)
 assert gen_server.receive_response(asked) == ("reply", 30)
 ```
-
-The last lines send a request and stop the server right away, and the reply still arrives.
-``terminate`` monitors each task, and returns only when it has received a ``Down`` message for all
-of them.
-
-If a task is interrupted all the same, a caller that has used ``wait=True`` or ``horde.call`` gets
-``MaybeHandled``.
 
 In a deploy, the tasks must finish within the server's time to stop. In a durable server, use a
 saved task (``horde.start_task``) instead, which runs again if it is interrupted.
@@ -315,8 +305,7 @@ def shutdown[T](
     within ``timeout``, or at once if you pass "brutal_kill".
 
     Returns ``Done(result)`` if the task had already sent its result, ``Exited(reason)`` if it has
-    ended for another reason, and otherwise None. The reason is "noproc" if you have already
-    received the task's ``Down`` message.
+    ended for another reason, and otherwise None.
 
     Raises ``BadArgument`` if another process has started the task, or if the task comes from
     ``task.completed``.
@@ -417,19 +406,15 @@ def async_stream[A, T](
       ``Exited((item, reason))``.
     - ``green``, ``isolated`` and ``max_memory`` are as in ``task.async_``. Isolated tasks share
       ``max_concurrency`` OS processes, each of which handles one item after another. The imports of
-      a new OS process do not count towards ``timeout``. They may take a minute, or ``timeout`` if
-      that is longer.
+      a new OS process do not count towards ``timeout``.
 
     Unlike ``executor.map``, this function starts no task by itself: the tasks start as you iterate.
-    The log warns of an iterator that is dropped without ever being iterated or closed.
 
     The process that takes the first result must take all the others, too. No message from the tasks
     enters its mailbox.
 
-    If you stop early, the running tasks are killed. They have all ended by the time that the
-    iteration, a ``with`` block around the iterator, or its ``close()`` has ended. The same holds
-    after a ``break``, if nothing else refers to the iterator. If a coroutine or the garbage
-    collector drops the iterator, the tasks end an instant later.
+    If you stop early, the running tasks are killed. To wait for their end, use the iterator in a
+    ``with`` block, or call its ``close()``.
 
     Raises ``BadArgument`` for a wrong option.
     """
