@@ -207,10 +207,12 @@ class Inbox:
         """Return whether the mailbox is empty."""
         return not queue_length(self._proc)
 
-    def answered(self, envelope: Envelope[Any]) -> None:
-        """Forget an envelope whose future has its answer."""
+    def take_future(self, envelope: Envelope[Any]) -> pykka.Future[Any]:
+        """Return the future of an envelope, which the caller is about to answer."""
         with self._lock:
             self._asked.pop(id(envelope), None)
+        assert envelope.reply_to is not None
+        return envelope.reply_to
 
     def close(self) -> None:
         """Fail all futures that wait for an answer, because the process has ended."""
@@ -334,50 +336,30 @@ class ActorRecord:
 
 
 class Answer(pykka.Future[Any]):
-    """The future for the answer to one message; it drops the value if the actor is exiting."""
+    """The future for the answer to one message; it drops the value if the actor is exiting.
 
-    def __init__(self, attended: ActorRecord) -> None:
+    ``to`` is the caller of a ``gen_server.call``, or the envelope of Pykka's ``ask``.
+    """
+
+    def __init__(self, record: ActorRecord, to: From | Envelope[Any]) -> None:
         super().__init__()
-        self.attended = attended
+        self.record = record
+        self.to = to
 
     def set(self, value: Any | None = None) -> None:
-        if not self.attended.leaves:
-            self.answer(True, value)
+        if self.record.leaves:
+            return
+        if isinstance(self.to, From):
+            answer_call(self.record.proc, self.to, True, value)
+        else:
+            self.record.inbox.take_future(self.to).set(value)
 
     def set_exception(self, exc_info: Any = None) -> None:
-        self.answer(False, exc_info or sys.exc_info())
-
-    def answer(self, ok: bool, value: Any) -> None:
-        """Answer the caller with a value, or with an error as ``sys.exc_info`` returns it."""
-        raise NotImplementedError
-
-
-class ToCaller(Answer):
-    """The answer to a ``gen_server.call``."""
-
-    def __init__(self, attended: ActorRecord, from_: From) -> None:
-        super().__init__(attended)
-        self.from_ = from_
-
-    def answer(self, ok: bool, value: Any) -> None:
-        answer_call(self.attended.proc, self.from_, ok, value if ok else reason_of(value[1]))
-
-
-class ToFuture(Answer):
-    """The answer to Pykka's ``ask``."""
-
-    def __init__(self, attended: ActorRecord, envelope: Envelope[Any]) -> None:
-        super().__init__(attended)
-        self.envelope = envelope
-
-    def answer(self, ok: bool, value: Any) -> None:
-        self.attended.inbox.answered(self.envelope)
-        future = self.envelope.reply_to
-        assert future is not None
-        if ok:
-            future.set(value)
+        exc_info = exc_info or sys.exc_info()
+        if isinstance(self.to, From):
+            answer_call(self.record.proc, self.to, False, reason_of(exc_info[1]))
         else:
-            future.set_exception(value)
+            self.record.inbox.take_future(self.to).set_exception(exc_info)
 
 
 class ActorServer(GenServer[pykka.ThreadingActor]):
@@ -385,7 +367,7 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
 
     _otpy_runs_user_code = True
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
-    attended: ActorRecord
+    record: ActorRecord
     actor_class: type[pykka.ThreadingActor] = pykka.ThreadingActor
 
     @classmethod
@@ -408,36 +390,36 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
 
     def init(self, arg: Any) -> Any:
         actor_class, args, kwargs = arg
-        self.attended = ActorRecord(current(), actor_class(*args, **kwargs))
-        self.attended.begin()
-        return Ok(self.attended.actor, continue_="start")
+        self.record = ActorRecord(current(), actor_class(*args, **kwargs))
+        self.record.begin()
+        return Ok(self.record.actor, continue_="start")
 
     def _otpy_succeeded_by(self, module: type[Any]) -> NoReturn:
-        raise CodeChangeRefused(("not_supported", type(self.attended.actor).__qualname__))
+        raise CodeChangeRefused(("not_supported", type(self.record.actor).__qualname__))
 
     def _otpy_sees_messages(self) -> bool:
         return True
 
     def handle_continue(self, arg: Any, actor: pykka.ThreadingActor) -> Any:
-        self.attended.set_up()
-        return self.attended.ended()
+        self.record.set_up()
+        return self.record.ended()
 
     def handle_call(self, request: Any, from_: From, actor: pykka.ThreadingActor) -> Any:
-        answer_to = ToCaller(self.attended, from_)
-        return self.attended.run(Envelope(request, reply_to=answer_to)) or NoReply()
+        answer_to = Answer(self.record, from_)
+        return self.record.run(Envelope(request, reply_to=answer_to)) or NoReply()
 
     def handle_cast(self, request: Any, actor: pykka.ThreadingActor) -> Any:
-        return self.attended.run(Envelope(request))
+        return self.record.run(Envelope(request))
 
     def handle_info(self, message: Any, actor: pykka.ThreadingActor) -> Any:
         if not _of_pykka(message):
-            return self.attended.run(Envelope(message))
+            return self.record.run(Envelope(message))
         if message.reply_to is not None:
-            message = Envelope(message.message, reply_to=ToFuture(self.attended, message))
-        return self.attended.run(message)
+            message = Envelope(message.message, reply_to=Answer(self.record, message))
+        return self.record.run(message)
 
     def terminate(self, reason: Any, actor: pykka.ThreadingActor) -> None:
-        self.attended.stop()
+        self.record.stop()
 
 
 def _of_pykka(message: Any) -> bool:

@@ -35,7 +35,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
 from otpy.terms.texts import shown, shown_result
-from otpy.terms.values import CalledBack, Seconds, in_seconds, is_tuple
+from otpy.terms.values import CalledBack, Seconds, is_tuple
 
 LOG = logger("otpy.gen_server")
 Name = str | type | Global | Via | None
@@ -198,7 +198,6 @@ def start_link(
     and the other options are as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or
     ``StartError`` with what ``fn`` raised. ``Agent.start_link``.
     """
-    timeout = in_seconds(timeout)
     current_for_blocking("agent.start_link")
     module, arg = _plan("start_link", fn, args, green)
     return gen_server.start_link(
@@ -216,7 +215,6 @@ def start(
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start an agent as ``start_link`` does, without a link. ``Agent.start``."""
-    timeout = in_seconds(timeout)
     current_for_blocking("agent.start")
     module, arg = _plan("start", fn, args, green)
     return gen_server.start(
@@ -233,7 +231,6 @@ def get[T](
     ``CallExit`` with "noproc" or the agent's exit reason, such as an exception of ``fn``.
     ``Agent.get``.
     """
-    timeout = in_seconds(timeout)
     current_for_blocking("agent.get")
     result: T = gen_server.call(agent, request("get", fn, args), timeout)
     return result
@@ -243,7 +240,6 @@ def update(
     agent: Dest, fn: CalledBack[Callable[..., Any]], *args: Any, timeout: Seconds | None = 5.0
 ) -> None:
     """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
-    timeout = in_seconds(timeout)
     current_for_blocking("agent.update")
     gen_server.call(agent, request("update", fn, args), timeout)
 
@@ -259,7 +255,6 @@ def get_and_update[T](
     Raises as ``get``; another value ends the agent with ("bad_return_value", value).
     ``Agent.get_and_update``.
     """
-    timeout = in_seconds(timeout)
     current_for_blocking("agent.get_and_update")
     result: T = gen_server.call(agent, request("get_and_update", fn, args), timeout)
     return result
@@ -272,7 +267,6 @@ def cast(agent: Dest, fn: CalledBack[Callable[..., Any]], *args: Any) -> None:
 
 def stop(agent: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
     """End an agent and wait for its end. Raises as ``gen_server.stop``. ``Agent.stop``."""
-    timeout = in_seconds(timeout)
     current_for_blocking("agent.stop")
     gen_server.stop(agent, reason, timeout)
 

@@ -235,12 +235,9 @@ class Driver(InternalServer[Dynamic]):
                     begin_pause(step, child.pid)
                 case Shutdown(why):
                     note_surrender(cause, ended, state)
-                    self._report(cause, "shutdown", why, "caused shutdown")
+                    report(cause, "shutdown", why, "caused shutdown", self.extra)
                     return Stop(SHUTDOWN)
         return None
-
-    def _report(self, child: Child, label: str, reason: Any, what: str) -> None:
-        report(child, label, reason, what, self.extra)
 
     def terminate(self, reason: Any, state: Dynamic) -> None:
         self.is_stopping = True
@@ -250,10 +247,9 @@ class Driver(InternalServer[Dynamic]):
         dropped: DroppedCasts = []
         try:
             for child, reason in stop_children(children, dropped):
-                self._report(child, "shutdown_error", reason, "shut down abnormally")
+                report(child, "shutdown_error", reason, "shut down abnormally", self.extra)
         finally:
-            if dropped:
-                report_stopped(dropped)
+            report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
         match as_request(request):
@@ -338,7 +334,6 @@ def start_link(
     ``StartError`` if the start fails. In a coroutine it raises ``WouldBlockLoop``, like every
     function of this module that calls a supervisor.
     """
-    max_seconds = in_seconds(max_seconds)
     current_for_blocking("dynamic_supervisor.start_link")
     check_flag("green", green)
     flags = init(
@@ -446,7 +441,6 @@ def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = Non
     The children stop in parallel, and get the exit reason "shutdown". The supervisor itself then
     ends with ``reason``.
     """
-    timeout = in_seconds(timeout)
     current_for_blocking("dynamic_supervisor.stop")
     gen_server.stop(supervisor, reason, timeout)
 

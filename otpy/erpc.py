@@ -261,7 +261,7 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
     Raises ``RemoteError``, ``RemoteTimeout``, ``BadArgument``, ``NotSendable``, and in a
     coroutine ``WouldBlockLoop``.
     """
-    return _value_of(_wait_call("erpc.call", node, fn, args, in_seconds(timeout), green))
+    return _value_of(_wait_call("erpc.call", node, fn, args, timeout, green))
 
 
 def cast(node: str, fn: Function, *args: Any, green: bool = False) -> None:
@@ -288,7 +288,7 @@ def multicall(
     ``("exception", _)`` and ``("signal", _)``.
     Raises ``BadArgument`` and ``NotSendable``.
     """
-    return _wait_multicall("erpc.multicall", nodes, fn, args, in_seconds(timeout), green)
+    return _wait_multicall("erpc.multicall", nodes, fn, args, timeout, green)
 
 
 def multicast(nodes: list[str], fn: Function, *args: Any, green: bool = False) -> None:

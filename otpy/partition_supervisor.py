@@ -275,7 +275,6 @@ def count_children(name: Name) -> ChildCount:
 
 def stop(name: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop the supervisor and its partitions; its name is free afterwards."""
-    timeout = in_seconds(timeout)
     current_for_blocking("partition_supervisor.stop")
     gen_server.stop(name, reason, timeout)
 

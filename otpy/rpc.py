@@ -95,7 +95,7 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
 
     Raises ``BadArgument``, ``NotSendable``, and in a coroutine ``WouldBlockLoop``.
     """
-    return _as_rpc(_wait_call("rpc.call", node, fn, args, in_seconds(timeout), green))
+    return _as_rpc(_wait_call("rpc.call", node, fn, args, timeout, green))
 
 
 def block_call(
@@ -105,7 +105,6 @@ def block_call(
 
     Returns and raises as ``call``.
     """
-    timeout = in_seconds(timeout)
     what = "rpc.block_call"
     check_function(what, fn)
     result = _wait_call(what, node, in_turn, (fn, args), timeout, green=True)
@@ -135,7 +134,6 @@ def multicall(
     Returns ``(values, bad_nodes)``, both in the nodes' order. ``bad_nodes`` are those that could
     not be reached or did not answer in time. The value of a failed function is a ``BadRpc``.
     """
-    timeout = in_seconds(timeout)
     what = "rpc.multicall"
     names = listed(what, nodes)
     values: list[Any] = []

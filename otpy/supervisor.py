@@ -97,11 +97,7 @@ from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.defaults import AUTO_SHUTDOWN, MAX_RESTARTS, MAX_SECONDS
-from otpy.terms.errors import (
-    BadArgument,
-    BadChildSpec,
-    BadFlags,
-)
+from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import Global, Via
 from otpy.terms.patterns import Asking, guarded
@@ -109,8 +105,6 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILLED, NOPROC, SHUTDOWN, is_word
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_hashable
-
-# The flags and child specifications of a supervisor.
 
 EXIT_TIMEOUT = 1.0  # seconds to wait for the exit signal of a child that has just ended
 STRATEGIES: tuple[str, ...] = get_args(Strategy)
@@ -311,12 +305,7 @@ class Driver(InternalServer[Restarts]):
         flags = _flags_of(module, given, Flags)
         if not isinstance(flags, Flags):
             return flags
-        state = Restarts(
-            flags.strategy,
-            flags.max_restarts,
-            flags.max_seconds,
-            flags.auto_shutdown,
-        )
+        state = Restarts(flags.strategy, flags.max_restarts, flags.max_seconds, flags.auto_shutdown)
         held_back = False  # True if the later children wait for one that pauses
         for spec in flags.children:
             child = _new_child(spec)
@@ -386,11 +375,7 @@ class Driver(InternalServer[Restarts]):
                         _began(child, value[0], state)
                         continue
                     report(child, "start_error", value, "failed to start", then=TRIED_AGAIN)
-                    rest = [
-                        later.child
-                        for later in steps[number + 1 :]
-                        if isinstance(later, StartChild)
-                    ]
+                    rest = [x.child for x in steps[number + 1 :] if isinstance(x, StartChild)]
                     note_failed_restart(child, value)
                     state.failed(child, rest)
                     process.send(process.self_pid(), ("$retry", child.key))
@@ -404,8 +389,7 @@ class Driver(InternalServer[Restarts]):
                         note_surrender(cause, ended, state)
                         report(cause, "shutdown", why, "caused shutdown")
                     return Stop(SHUTDOWN)
-        if dropped:
-            report_stopped(dropped)
+        report_stopped(dropped)
         return None
 
     def terminate(self, reason: Any, state: Restarts) -> None:
@@ -414,14 +398,12 @@ class Driver(InternalServer[Restarts]):
         try:
             _stop_all(state, dropped)
         finally:
-            if dropped:
-                report_stopped(dropped)
+            report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: Any, state: Restarts) -> Any:
         match as_request(request):
             case ("which_children",):
-                rows = [child_info(child) for child in reversed(state.children.values())]
-                return Reply(rows)
+                return Reply([child_info(child) for child in reversed(state.children.values())])
             case ("count_children",):
                 return Reply(_count(state))
             case ("start_child", spec):
@@ -563,8 +545,7 @@ def _is_alive(pid: Pid) -> bool:
 def _terminate_child(child: Child, state: Restarts) -> tuple[bool, Any]:
     dropped: DroppedCasts = []
     _stop(child, dropped)
-    if dropped:
-        report_stopped(dropped)
+    report_stopped(dropped)
     state.stopped(child)
     forget_failures(child)
     return True, None
@@ -758,7 +739,6 @@ def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = Non
     The children stop one by one, beginning with the last, and get the exit reason "shutdown". The
     supervisor itself then ends with ``reason``.
     """
-    timeout = in_seconds(timeout)
     current_for_blocking("supervisor.stop")
     gen_server.stop(supervisor, reason, timeout)
 

@@ -16,6 +16,7 @@ from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from otpy import dynamic_supervisor, gen_server, task
 from otpy._behaviours import isolation
+from otpy._behaviours._machines.supervision import Restart
 from otpy._behaviours._supervision.children import ChildInfo
 from otpy._behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
 from otpy._behaviours.isolation import marked
@@ -48,7 +49,6 @@ from otpy.terms.values import (
 A = TypeVar("A")
 Name = str | type | Global | Via | None
 Shutdown = Seconds | Literal["brutal_kill", "infinity"]
-Restart = Literal["permanent", "transient", "temporary"]
 SHUTDOWN_TIMEOUT = 5.0  # seconds that a task has to end with its supervisor, unless given
 FULL = (
     "reached the maximum number of tasks for this task supervisor; its max_children, given to "
@@ -88,12 +88,8 @@ class TaskSupervisor(DynamicSupervisor):
         """Return the child specification; the id is the name if there is one, else the class."""
         options = _options(arg, TaskSupervisorOptions if cls is TaskSupervisor else None)
         name = options.get("name")
-        return of_class(
-            cls,
-            None if arg is None else options,
-            id=cls if name is None else name,
-            type="supervisor",
-        )
+        given = None if arg is None else options
+        return of_class(cls, given, id=cls if name is None else name, type="supervisor")
 
 
 def _options(arg: Any, known: type | None = TaskSupervisorOptions) -> dict[str, Any]:
@@ -115,7 +111,6 @@ def start_link(
     ``dynamic_supervisor.start_link`` explains the options. Raises ``BadFlags`` for a wrong option,
     and ``AlreadyStarted`` if the name is taken.
     """
-    max_seconds = in_seconds(max_seconds)
     current_for_blocking("task_supervisor.start_link")
     flags = dynamic_supervisor.init(
         max_children=max_children, max_restarts=max_restarts, max_seconds=max_seconds
@@ -126,36 +121,20 @@ def start_link(
 # Tasks as children.
 
 
-def _spec(
-    called: str,
-    supervisor: Dest,
-    origin: Origin,
-    owner: Pid | None,
-    fn: Callable[..., Any],
-    args: tuple[Any, ...],
-    *,
-    restart: Restart = "temporary",
-    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
-    green: bool = False,
-    backoff: BackoffOption = None,
-) -> ChildSpec:
-    """Return the child specification of a task.
+def _start_call(
+    supervisor: Dest, origin: Origin, owner: Pid | None, fn: Any, args: tuple[Any, ...], green: bool
+) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+    """Return the ``start`` of a task's child specification.
 
     The task belongs to ``owner``, which must ``adopt`` it. With None it replies to no process.
     """
-    check_function(called, fn)
     check_flag("green", green)
     given: tuple[Any, ...] = (origin.starter, owner, origin.callers, fn, args, green)
-    if (context := copy_context()) and _is_local(
-        supervisor
-    ):  # context variables stay on their node
+    if (context := copy_context()) and _is_local(supervisor):  # a context cannot be sent
         given += (context,)
-    start = (_task.start_child, given)
     if isinstance(fn, isolation.IsolatedFunction):
         isolation.functions().check(fn.fn, args)  # here, because the supervisor will pack them
-    return dynamic_supervisor._check_child(
-        ChildSpec(Task, start, restart=restart, shutdown=shutdown, backoff=backoff)
-    )
+    return _task.start_child, given
 
 
 def _is_local(supervisor: Dest) -> bool:
@@ -185,8 +164,9 @@ def _async[T](
 ) -> Task[T]:
     called = f"task_supervisor.{what}"
     me = current_for_blocking(called)
-    child = _spec(called, supervisor, origin(me), me.pid, fn, args, shutdown=shutdown, green=green)
-    return adopt(me, _start(supervisor, child), fn, link)
+    check_function(called, fn)
+    start = _start_call(supervisor, origin(me), me.pid, fn, args, green)
+    return adopt(me, _start(supervisor, ChildSpec(Task, start, "temporary", shutdown)), fn, link)
 
 
 @overload
@@ -226,7 +206,6 @@ def async_(
     Raises ``ChildError("max_children")`` if the supervisor is full, ``CallExit`` if it cannot be
     reached, and ``BadArgument`` for a wrong argument.
     """
-    shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_", fn, green, isolated, max_memory)
     return _async("async_", supervisor, fn, args, True, shutdown, green)
 
@@ -266,7 +245,6 @@ def async_nolink(
     task goes on. So avoid this function in a singleton, whose task could still be running after
     another node has taken over.
     """
-    shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_nolink", fn, green, isolated, max_memory)
     return _async("async_nolink", supervisor, fn, args, False, shutdown, green)
 
@@ -291,23 +269,12 @@ def start_child(
     Raises ``ChildError("max_children")`` if the supervisor is full, ``CallExit`` if it cannot be
     reached, and ``BadChildSpec`` or ``BadArgument`` for a wrong argument.
     """
-    shutdown = in_seconds(shutdown)
     called = "task_supervisor.start_child"
     fn = marked(called, fn, green, isolated, max_memory)
     me = current_for_blocking(called)
-    child = _spec(
-        called,
-        supervisor,
-        origin(me),
-        None,
-        fn,
-        args,
-        restart=restart,
-        shutdown=shutdown,
-        green=green,
-        backoff=backoff,
-    )
-    return _start(supervisor, child)
+    check_function(called, fn)
+    start = _start_call(supervisor, origin(me), None, fn, args, green)
+    return _start(supervisor, ChildSpec(Task, start, restart, shutdown, backoff=backoff))
 
 
 def _stream[A, T](
@@ -325,7 +292,8 @@ def _stream[A, T](
     def start(
         me: Process, fn: Callable[..., Any], args: tuple[Any, ...], green: bool, origin: Origin
     ) -> Task[Any]:
-        child = _spec(called, supervisor, origin, me.pid, fn, args, shutdown=shutdown, green=green)
+        call = _start_call(supervisor, origin, me.pid, fn, args, green)
+        child = ChildSpec(Task, call, "temporary", shutdown)
         return adopt(me, _start(supervisor, child, FULL_STREAM), fn, link)
 
     is_local = not given.get("isolated") or _is_local(supervisor)
@@ -349,9 +317,8 @@ def async_stream[A, T](
     ``shutdown`` is as in ``task_supervisor.async_``. The iterator raises
     ``ChildError("max_children")`` if the supervisor has no room for a further task.
     """
-    return _stream(
-        "async_stream", supervisor, enumerable, fn, args, True, in_seconds(shutdown), options
-    )
+    shutdown = in_seconds(shutdown)
+    return _stream("async_stream", supervisor, enumerable, fn, args, True, shutdown, options)
 
 
 @options_of(task.async_stream)
@@ -369,8 +336,9 @@ def async_stream_nolink[A, T](
     If the caller ends, its tasks go on.
     """
     shutdown = in_seconds(shutdown)
-    what = "async_stream_nolink"
-    return _stream(what, supervisor, enumerable, fn, args, False, shutdown, options)
+    return _stream(
+        "async_stream_nolink", supervisor, enumerable, fn, args, False, shutdown, options
+    )
 
 
 def children(supervisor: Dest) -> list[Pid]:
@@ -392,7 +360,6 @@ def terminate_child(supervisor: Dest, pid: Pid) -> None:
 
 def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop a task supervisor, and all its tasks at once."""
-    timeout = in_seconds(timeout)
     current_for_blocking("task_supervisor.stop")
     dynamic_supervisor.stop(supervisor, reason, timeout)
 

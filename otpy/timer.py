@@ -24,7 +24,7 @@ from otpy.terms.messages import Down
 from otpy.terms.names import At, Global, Via, check_via, local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import CalledForEffect, Seconds, in_seconds
+from otpy.terms.values import CalledForEffect, Seconds
 
 sleep = waits_as("timer", process.sleep)
 
@@ -47,12 +47,11 @@ def send_after(time: Seconds, *rest: Any) -> TRef:
     ``dest``: a pid or a name, here or on another node. A name is resolved when the time comes. If
     no process holds it then, the message is lost. Raises ``BadArgument`` or ``NotAName``.
     """
-    time = in_seconds(time)
-    me, dest, message = _addressed("send_after", time, rest)
+    time = check_seconds("send_after", time)
+    me, dest, message = _addressed("send_after", rest)
     when = me.node.clock.now() + time
-    target = _local(me, dest)
-    if target is not None:
-        return _arm(me.node, when, target, timed(me, message))
+    if isinstance(dest, str) or (isinstance(dest, Pid) and me.node.is_here(dest)):
+        return _arm(me.node, when, dest, timed(me, message))
     return _arm(me.node, when, None, action=_later(me, dest, _send, dest, message))
 
 
@@ -67,9 +66,8 @@ def send_interval(time: Seconds, *rest: Any) -> TRef:
     because each is counted from the time at which the previous message was due. Raises
     ``BadArgument``.
     """
-    time = in_seconds(time)
-    me, dest, message = _addressed("send_interval", time, rest)
-    _check_interval("send_interval", time)
+    time = _checked_interval("send_interval", time)
+    me, dest, message = _addressed("send_interval", rest)
     node = me.node
     first = node.clock.now() + time
     if isinstance(dest, Pid) and node.is_here(dest):
@@ -84,11 +82,11 @@ def apply_after(time: Seconds, fn: CalledForEffect[Callable[..., Any]], *args: A
 
     Raises ``BadArgument``.
     """
-    time = in_seconds(time)
-    me = _checked("apply_after", time, fn)
-    return _arm(
-        me.node, me.node.clock.now() + time, None, action=_later(me, None, process.spawn, fn, *args)
-    )
+    time = check_seconds("apply_after", time)
+    check_function("apply_after", fn)
+    me = current()
+    action = _later(me, None, process.spawn, fn, *args)
+    return _arm(me.node, me.node.clock.now() + time, None, action=action)
 
 
 def apply_interval(time: Seconds, fn: CalledForEffect[Callable[..., Any]], *args: Any) -> TRef:
@@ -97,13 +95,11 @@ def apply_interval(time: Seconds, fn: CalledForEffect[Callable[..., Any]], *args
     Each call has a process of its own and does not wait for the previous call. The interval ends
     when this process ends, and does not drift. Raises ``BadArgument``.
     """
-    time = in_seconds(time)
-    me = _checked("apply_interval", time, fn)
-    _check_interval("apply_interval", time)
-    first = me.node.clock.now() + time
-    return _arm(
-        me.node, first, me.pid, period=time, action=_later(me, None, process.spawn, fn, *args)
-    )
+    time = _checked_interval("apply_interval", time)
+    check_function("apply_interval", fn)
+    me = current()
+    action = _later(me, None, process.spawn, fn, *args)
+    return _arm(me.node, me.node.clock.now() + time, me.pid, period=time, action=action)
 
 
 @overload
@@ -116,19 +112,17 @@ def exit_after(time: Seconds, *rest: Any) -> TRef:
     The signal goes to this process, or to ``dest``, a pid or a name. It is no error if that process
     has ended. Raises ``BadArgument``.
     """
-    time = in_seconds(time)
-    me, dest, reason = _addressed("exit_after", time, rest)
-    return _exit_after(me, time, dest, reason)
+    return _exit_after("exit_after", time, rest)
 
 
 def kill_after(time: Seconds, dest: Dest | None = None) -> TRef:
     """Call ``exit_after`` with "kill": ``timer:kill_after/1,2``."""
-    time = in_seconds(time)
-    me, dest, reason = _addressed("kill_after", time, ("kill",) if dest is None else (dest, "kill"))
-    return _exit_after(me, time, dest, reason)
+    return _exit_after("kill_after", time, ("kill",) if dest is None else (dest, "kill"))
 
 
-def _exit_after(me: Process, time: float, dest: Any, reason: Any) -> TRef:
+def _exit_after(what: str, time: Seconds, rest: tuple[Any, ...]) -> TRef:
+    time = check_seconds(what, time)
+    me, dest, reason = _addressed(what, rest)
     if isinstance(dest, At):
         raise BadArgument(f"exit to {shown(dest)}: it belongs to another node; expected a pid")
     owner = dest if isinstance(dest, Pid) and me.node.is_here(dest) else None
@@ -236,8 +230,7 @@ def _keep_sending(dest: Any, message: Any, first: float, time: float) -> None:
 # Checks of arguments.
 
 
-def _addressed(what: str, time: object, rest: tuple[Any, ...]) -> tuple[Process, Any, Any]:
-    check_seconds(what, time)
+def _addressed(what: str, rest: tuple[Any, ...]) -> tuple[Process, Any, Any]:
     if not 1 <= len(rest) <= 2:
         raise BadArgument(f"{what}: expected a time, then what is sent, or to whom and what")
     me = current()
@@ -251,22 +244,11 @@ def _addressed(what: str, time: object, rest: tuple[Any, ...]) -> tuple[Process,
     return me, dest, rest[-1]
 
 
-def _local(me: Process, dest: Any) -> Pid | str | None:
-    """Return ``dest`` if the node's timers can send to it directly, else None."""
-    if isinstance(dest, str) or (isinstance(dest, Pid) and me.node.is_here(dest)):
-        return dest
-    return None
-
-
-def _check_interval(what: str, time: float) -> None:
+def _checked_interval(what: str, time: Seconds) -> float:
+    time = check_seconds(what, time)
     if not 0 < time < float("inf"):
         raise BadArgument(f"{what}: {shown(time)}; expected seconds, a finite number above 0")
-
-
-def _checked(what: str, time: object, fn: object) -> Process:
-    check_seconds(what, time)
-    check_function(what, fn)
-    return current()
+    return time
 
 
 __all__ = [

@@ -7,11 +7,10 @@ A timer's message carries the context, too. But a timer that is armed while such
 handled does not, so that a periodic job does not stay in one trace forever.
 """
 
-import contextvars
 import inspect
 import sys
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import Any
 
 from opentelemetry import trace as otel
@@ -150,12 +149,8 @@ class _OpenTelemetry:
         if not otel.get_current_span().is_recording():
             present = self.sending(me)
             return None if present is None else nullcontext(present)
-        return self._sent(
-            me,
-            request,
-            kind,
-            _method(class_name(server) if isinstance(server, type) else None, request),
-        )
+        method = _method(class_name(server) if isinstance(server, type) else None, request)
+        return self._sent(me, request, kind, method)
 
     @contextmanager
     def _sent(self, me: Process, request: Any, kind: SpanKind, method: str) -> Generator[_Present]:
@@ -193,32 +188,15 @@ class _OpenTelemetry:
         if not isinstance(item, Timed):
             context = set_value(HANDLES, True, context)
             method = _method(class_name(class_of(me)), item.request)
-            span = self._tracer.start_span(
-                method,
-                context,
-                SpanKind.SERVER if isinstance(item, Call) else SpanKind.CONSUMER,
-                _attributes(method)
-                | {
-                    "server.address": me.node.name,
-                    "otpy.queue_seconds": me.node.clock.now() - trace.at,
-                },
-            )
-            if span.get_span_context().is_valid:  # without an SDK it may not be
-                context = otel.set_span_in_context(span, context)
-        token = attach(context)
-        later = False
-        try:
+            kind = SpanKind.SERVER if isinstance(item, Call) else SpanKind.CONSUMER
+            attributes = _attributes(method)
+            attributes["server.address"] = me.node.name
+            attributes["otpy.queue_seconds"] = me.node.clock.now() - trace.at
+            span = self._tracer.start_span(method, context, kind, attributes)
+        with ExitStack() as stack:
+            stack.enter_context(_within(context, span))
             result = work()
-            later = inspect.isawaitable(result)
-        except BaseException as error:
-            _failed(span, error)
-            raise
-        finally:
-            if not later:
-                detach(token)
-                if span is not None:
-                    span.end()
-        return _finish(result, span, token) if later else result
+            return _finish(result, stack.pop_all()) if inspect.isawaitable(result) else result
 
     # Spans for work that is saved now and runs later, such as a horde's tasks.
 
@@ -226,8 +204,7 @@ class _OpenTelemetry:
         """Return the present context as a ``traceparent``, or None outside of a trace."""
         return _header_of(get_current())
 
-    @contextmanager
-    def resume(self, name: str, header: str | None, is_link: bool) -> Generator[None]:
+    def resume(self, name: str, header: str | None, is_link: bool) -> AbstractContextManager[None]:
         """Run saved work in a ``CONSUMER`` span, or outside any trace if ``header`` is None."""
         context = _context_of(header)
         origin = otel.get_current_span(context).get_span_context()
@@ -236,18 +213,7 @@ class _OpenTelemetry:
             links = [otel.Link(origin)] if is_link else []
             context = Context() if is_link else context
             span = self._tracer.start_span(name, context, SpanKind.CONSUMER, links=links)
-            if span.get_span_context().is_valid:  # the span may be invalid if no SDK is set up
-                context = otel.set_span_in_context(span, context)
-        token = attach(context)
-        try:
-            yield
-        except BaseException as error:
-            _failed(span, error)
-            raise
-        finally:
-            detach(token)
-            if span is not None:
-                span.end()
+        return _within(context, span)
 
     def note_error(self, error: BaseException) -> None:
         """Record an error in the current span, and mark the span as failed."""
@@ -282,10 +248,14 @@ def _in_trace() -> bool:
     return otel.get_current_span().get_span_context().is_valid
 
 
-async def _finish(result: Any, span: Span | None, token: "contextvars.Token[Context]") -> Any:
-    """Wait for an async callback, whose span ends with it."""
+@contextmanager
+def _within(context: Context, span: Span | None) -> Generator[None]:
+    """Run a block in a context and in a span, if there is one, which ends with the block."""
+    if span is not None and span.get_span_context().is_valid:  # without an SDK it may not be
+        context = otel.set_span_in_context(span, context)
+    token = attach(context)
     try:
-        return await result
+        yield
     except BaseException as error:
         _failed(span, error)
         raise
@@ -293,6 +263,12 @@ async def _finish(result: Any, span: Span | None, token: "contextvars.Token[Cont
         detach(token)
         if span is not None:
             span.end()
+
+
+async def _finish(result: Any, span: ExitStack) -> Any:
+    """Wait for an async callback, whose span ends with it."""
+    with span:
+        return await result
 
 
 def _header_of(context: Context) -> str | None:

@@ -29,13 +29,18 @@ OPTIONS = ("name", "hide_state", "max_queue", "overflow", "green", *CHILD_OPTION
 Interrupt = Literal["once", "never"]
 
 
-class ProcessOptions(ChildOptions, total=False):
-    """The class options that agents and tasks have, too."""
+class CommonOptions(ChildOptions, total=False):
+    """The class options of ``ChildClass``."""
 
     name: str | type | Global | Via | Callable[[Any], Any] | None
     hide_state: bool
     max_queue: int | None
     overflow: Overflow | None
+
+
+class ProcessOptions(CommonOptions, total=False):
+    """The class options that agents and tasks have, too."""
+
     green: bool
 
 
@@ -71,10 +76,7 @@ def successor(
             ("bad_module", f"{shown(module)} is not a {behaviour.__name__} class")
         )
     if module._otpy_is_async is not type(old)._otpy_is_async:
-        why = (
-            f"{module.__qualname__} has async callbacks where the process has none, or the other "
-            "way round"
-        )
+        why = f"{module.__qualname__} and the old class must both have async callbacks, or neither"
         raise CodeChangeRefused(("bad_module", why))
     new = instance_of(module)
     vars(new).update({key: one for key, one in vars(old).items() if key not in old._otpy_judged})
@@ -227,18 +229,9 @@ class FunctionClass(ChildClass):
     green: ClassVar[bool] = False
 
     def __init_subclass__(
-        cls,
-        *,
-        green: bool | None = None,
-        name: Any = UNSET,
-        hide_state: bool | None = None,
-        max_queue: int | None = None,
-        overflow: Overflow | None = None,
-        **options: Unpack[ChildOptions],
+        cls, *, green: bool | None = None, **options: Unpack[CommonOptions]
     ) -> None:
-        super().__init_subclass__(
-            name=name, hide_state=hide_state, max_queue=max_queue, overflow=overflow, **options
-        )
+        super().__init_subclass__(**options)
         if green is not None:
             check_flag(f"class {cls.__name__}: green", green)
             cls.green = green
@@ -284,15 +277,9 @@ class CallbackModule(ChildClass):
         interrupt: Interrupt | None = None,
         stall_limit: Seconds | None = None,
         terminate_on_shutdown: bool | None = None,
-        name: Any = UNSET,
-        hide_state: bool | None = None,
-        max_queue: int | None = None,
-        overflow: Overflow | None = None,
-        **options: Unpack[ChildOptions],
+        **options: Unpack[CommonOptions],
     ) -> None:
-        super().__init_subclass__(
-            name=name, hide_state=hide_state, max_queue=max_queue, overflow=overflow, **options
-        )
+        super().__init_subclass__(**options)
         if green is not None:
             check_flag(f"class {cls.__name__}: green", green)
         if interrupt is not None:

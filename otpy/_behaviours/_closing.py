@@ -1,6 +1,5 @@
 """The base of iterators that keep other processes busy until they are closed."""
 
-from types import TracebackType
 from typing import Self
 
 
@@ -17,10 +16,5 @@ class ClosingIterator:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()

@@ -20,8 +20,6 @@ class Ended:
     it out.
     """
 
-    __slots__ = ("_notified", "notice", "pids", "server")
-
     def __init__(self, server: Pid, notice: Any) -> None:
         self.server = server
         self.notice = notice

@@ -21,17 +21,6 @@ from otpy._runtime.process_state import Process
 class OrderlyEnd:
     """The state of one server between the request to stop and its ``terminate``."""
 
-    __slots__ = (
-        "_began",
-        "_duration",
-        "_kill_at",
-        "cutoff",
-        "has_own_drain",
-        "is_trapped",
-        "proc",
-        "reason",
-    )
-
     def __init__(
         self,
         proc: Process,

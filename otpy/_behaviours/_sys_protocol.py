@@ -8,7 +8,9 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from time import localtime
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from otpy._behaviours._callback_module import CodeChangeRefused
 from otpy._behaviours._singleton.name_term import NAME_LOST, stop_if_lost
@@ -29,8 +31,6 @@ from otpy.terms.values import is_tuple, is_whole
 if TYPE_CHECKING:
     from otpy._behaviours._loop import BehaviourLoop
 
-
-# Debugging: counts, logs and traces of a process's messages.
 
 LEAVE = "$leave"  # the kind of ``System`` message that a server sends itself to defer its shutdown
 LOG = logger("otpy.sys")
@@ -62,27 +62,16 @@ def is_debug_function(parts: object) -> bool:
     return is_tuple(parts) and len(parts) == 3 and callable(parts[1])
 
 
-class DebugFunction(Protocol):
-    """A function that returns its next state, or "done" to be removed."""
-
-    def __call__(self, state: Any, event: tuple[Any, ...], who: Any, /) -> Any: ...
-
-
-class Installed:
+class Installed(msgspec.Struct, eq=False):
     """An installed debug function; without an id of its own, the function itself is the id."""
 
-    __slots__ = ("function", "id", "state")
-
-    def __init__(self, key: Any, function: DebugFunction, state: Any) -> None:
-        self.id = key
-        self.function = function
-        self.state = state
+    id: Any
+    function: Callable[[Any, tuple[Any, ...], Any], Any]  # returns its next state, or "done"
+    state: Any
 
 
 class Debug:
     """Counts, log, trace, file and functions of a process, which the output calls ``who``."""
-
-    __slots__ = ("counted_since", "counts", "file", "functions", "log", "trace", "who")
 
     def __init__(self, who: Any) -> None:
         self.who = who
@@ -159,26 +148,59 @@ class Debug:
         else:
             installed.state = state
 
-    def install(self, key: Any, function: DebugFunction, state: Any) -> None:
-        """Call the function with every event, before the functions installed earlier, as in OTP.
+    def configure(self, kind: str, request: Any) -> tuple[bool, Any]:
+        """Answer a request that changes or reads the debugging of the process."""
+        match kind:
+            case "statistics" if request == WITH_TIMES or is_statistics(request):
+                return True, self._statistics(request)
+            case "log" if is_log(request):
+                return True, self._keep_events(request)
+            case "trace" if isinstance(request, bool):
+                self.trace = request
+            case "log_to_file" if is_path(request):
+                return self._use_file(request)
+            case "install" if is_debug_function(request):
+                # As in OTP, the newest function is called first, and a known id changes nothing.
+                if not any(one.id == request[0] for one in self.functions):
+                    self.functions.insert(0, Installed(*request))
+            case "remove":
+                self.functions = [x for x in self.functions if request not in (x.id, x.function)]
+            case _:
+                return False, ("unknown_debug", (kind, request))
+        return True, None
 
-        If a function with this id is installed already, nothing changes.
-        """
-        if not any(known.id == key for known in self.functions):
-            self.functions.insert(0, Installed(key, function, state))
+    def _statistics(self, request: Any) -> Any:
+        now = localtime(current().node.clock.wall())[:6]
+        if request in ("get", WITH_TIMES):
+            if self.counts is None:
+                return "no_statistics"
+            times = {"start_time": self.counted_since, "current_time": now}
+            return dict(self.counts) if request == "get" else {**self.counts, **times}
+        self.counts = {"messages_in": 0, "messages_out": 0} if request else None
+        self.counted_since = now
+        return None
 
-    def remove(self, key: Any) -> None:
-        """Remove a function, given itself or its id."""
-        self.functions = [
-            known for known in self.functions if known.id != key and known.function != key
-        ]
+    def _keep_events(self, request: Any) -> Any:
+        kept = list(self.log or ())
+        if request == "get":
+            return kept
+        if request == "print":
+            for event in kept:
+                print(self.line(event))
+        else:
+            keep: int = DEFAULT_KEPT if request is True else int(request)
+            self.log = deque(kept, maxlen=keep) if keep else None
+        return None
 
     @may_use_files
-    def to_file(self, path: str | None) -> None:
-        """Empty a file and write all further events to it; None ends that. Raises ``OSError``."""
-        if path is not None:
-            Path(path).write_text("", encoding="utf-8")
-        self.file = None if path is None else Path(path).absolute()
+    def _use_file(self, path: Any) -> tuple[bool, Any]:
+        try:
+            if path:
+                Path(path).write_text("", encoding="utf-8")
+            self.file = Path(path).absolute() if path else None
+        except (OSError, ValueError) as error:  # ValueError: no file can have that name
+            return False, ("open_file", str(error))
+        return True, None
 
 
 def _shape(item: Any) -> Any:
@@ -227,46 +249,35 @@ def _ask(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
             return True, None
         case "resume":
             if loop.suspended:
-                _resume(loop)
+                loop.suspended = False
+                loop.idle_timeout = loop.paused_timeout  # so the timeout starts over
+                put_back(loop.proc)
             return True, None
         case "get_status":
             return True, status(loop)
-        case "change_code" if loop.suspended and is_change(request):
-            return _change_code(loop, *request)
         case "change_code" if is_tuple(request):
+            if loop.suspended and len(request) == 3 and isinstance(request[0], type):
+                return _change_code(loop, *request)
             return False, ("unknown_system_msg", ("change_code", *request))
-        case _ if kind in _DEBUGGING:
+        case "no_debug":
+            loop.debug = None
+            return True, None
+        case "statistics" | "log" | "trace" | "log_to_file" | "install" | "remove":
             return _debugged(loop, kind, request)
         case _:
             unknown = kind if request is None else (kind, request)
             return False, ("unknown_system_msg", unknown)
 
 
-def _resume(loop: "BehaviourLoop") -> None:
-    """Continue with the messages that were held back; the timeout of the last result restarts."""
-    loop.suspended = False
-    loop.idle_timeout = loop.paused_timeout
-    put_back(loop.proc)
-
-
 def _debugged(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
-    """Answer a request that changes or reads the debugging of a process."""
-    known, act = _DEBUGGING[kind]
-    if not known(request):
-        return False, ("unknown_debug", (kind, request))
     debug = loop.debug = loop.debug or Debug(loop.proc.name or loop.proc.pid)
     try:
-        return act(debug, request)
+        return debug.configure(kind, request)
     except BaseException as error:  # noqa: BLE001 - from code of the caller, which gets it
         return False, ("EXIT", reason_of(error))
     finally:
         if debug.idle:
             loop.debug = None
-
-
-def is_change(request: object) -> bool:
-    """Return whether ``request`` is a request of ``sys.change_code``."""
-    return is_tuple(request) and len(request) == 3 and isinstance(request[0], type)
 
 
 def status(loop: "BehaviourLoop") -> dict[str, Any]:
@@ -317,78 +328,3 @@ def _change_code(
     loop.run(changed)
     loop.replace_state(state)
     return True, None
-
-
-# The handlers of debugging requests.
-
-
-def _statistics(debug: Debug, request: Any) -> tuple[bool, Any]:
-    now = localtime(current().node.clock.wall())[:6]
-    if request in ("get", WITH_TIMES):
-        if debug.counts is None:
-            return True, "no_statistics"
-        times = {"start_time": debug.counted_since, "current_time": now}
-        return True, dict(debug.counts) if request == "get" else {**debug.counts, **times}
-    debug.counts = {"messages_in": 0, "messages_out": 0} if request else None
-    debug.counted_since = now
-    return True, None
-
-
-def _log(debug: Debug, request: Any) -> tuple[bool, Any]:
-    kept = list(debug.log or ())
-    if request == "get":
-        return True, kept
-    if request == "print":
-        for event in kept:
-            print(debug.line(event))
-        return True, None
-    keep: int = DEFAULT_KEPT if request is True else int(request)
-    debug.log = deque(kept, maxlen=keep) if keep else None
-    return True, None
-
-
-def _trace(debug: Debug, request: Any) -> tuple[bool, Any]:
-    debug.trace = request
-    return True, None
-
-
-def _log_to_file(debug: Debug, request: Any) -> tuple[bool, Any]:
-    try:
-        debug.to_file(request or None)
-    except (OSError, ValueError) as error:  # ValueError: no file can have that name
-        return False, ("open_file", str(error))
-    return True, None
-
-
-def _install(debug: Debug, request: Any) -> tuple[bool, Any]:
-    debug.install(*request)
-    return True, None
-
-
-def _remove(debug: Debug, request: Any) -> tuple[bool, Any]:
-    debug.remove(request)
-    return True, None
-
-
-def _no_debug(debug: Debug, _: Any) -> tuple[bool, Any]:
-    debug.counts = debug.log = None
-    debug.trace = False
-    debug.functions = []
-    debug.to_file(None)
-    return True, None
-
-
-def _any(_: object) -> bool:
-    return True
-
-
-# The check of each request's argument, and its handler.
-_DEBUGGING: dict[str, tuple[Callable[[object], bool], Callable[[Debug, Any], tuple[bool, Any]]]] = {
-    "statistics": (lambda flag: flag == WITH_TIMES or is_statistics(flag), _statistics),
-    "log": (is_log, _log),
-    "trace": (lambda flag: isinstance(flag, bool), _trace),
-    "log_to_file": (is_path, _log_to_file),
-    "install": (is_debug_function, _install),
-    "remove": (_any, _remove),
-    "no_debug": (_any, _no_debug),
-}

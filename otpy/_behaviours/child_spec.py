@@ -252,46 +252,25 @@ def hides_arguments(start: Any) -> bool:
 
 def check(spec: ChildSpec) -> ChildSpec:
     """Check a specification and return it; raise ``BadChildSpec`` with OTP's reason."""
-    start = spec.start
-    if not (
-        isinstance(start, tuple)
-        and len(start) == 2
-        and callable(start[0])
-        and isinstance(start[1], tuple)
-    ):
-        raise BadChildSpec(
-            ("invalid_mfa", start), f"start={shown(start)}; expected (function, tuple of arguments)"
-        )
+    start, shutdown, modules = spec.start, spec.shutdown, spec.modules
+    is_pair = isinstance(start, tuple) and len(start) == 2
+    if not (is_pair and callable(start[0]) and isinstance(start[1], tuple)):
+        raise _invalid("invalid_mfa", "start", start, "(function, tuple of arguments)")
     if not (isinstance(spec.restart, str) and spec.restart in RESTARTS):
-        raise BadChildSpec(
-            ("invalid_restart_type", spec.restart),
-            f"restart={shown(spec.restart)}; expected one of {', '.join(RESTARTS)}",
-        )
+        expected = f"one of {', '.join(RESTARTS)}"
+        raise _invalid("invalid_restart_type", "restart", spec.restart, expected)
     if not (isinstance(spec.type, str) and spec.type in TYPES):
-        raise BadChildSpec(
-            ("invalid_child_type", spec.type),
-            f"type={shown(spec.type)}; expected worker or supervisor",
-        )
-    shutdown = spec.shutdown
-    named = shutdown is None or (isinstance(shutdown, str) and shutdown in SHUTDOWNS)
-    if not named and not is_seconds(shutdown):
-        raise BadChildSpec(
-            ("invalid_shutdown", shutdown),
-            f"shutdown={shown(shutdown)}; expected seconds, 'brutal_kill' or 'infinity'",
-        )
+        raise _invalid("invalid_child_type", "type", spec.type, "worker or supervisor")
     if shutdown is not None:
+        if not ((isinstance(shutdown, str) and shutdown in SHUTDOWNS) or is_seconds(shutdown)):
+            expected = "seconds, 'brutal_kill' or 'infinity'"
+            raise _invalid("invalid_shutdown", "shutdown", shutdown, expected)
         _check_time_for_signal(spec)
-    modules = spec.modules
     dynamic = isinstance(modules, str) and modules == "dynamic"
     if modules is not None and not dynamic and not isinstance(modules, (tuple, list)):
-        raise BadChildSpec(
-            ("invalid_modules", modules), f"modules={shown(modules)}; expected a tuple or 'dynamic'"
-        )
+        raise _invalid("invalid_modules", "modules", modules, "a tuple or 'dynamic'")
     if not isinstance(spec.significant, bool):
-        raise BadChildSpec(
-            ("invalid_significant", spec.significant),
-            f"significant={shown(spec.significant)}; expected True or False",
-        )
+        raise _invalid("invalid_significant", "significant", spec.significant, "True or False")
     if spec.backoff is not None:
         try:
             backoff_of(spec.backoff)
@@ -300,6 +279,10 @@ def check(spec: ChildSpec) -> ChildSpec:
     if isinstance(spec, ElectedSpec):
         _candidates().check_child(spec)
     return spec
+
+
+def _invalid(reason: str, field: str, value: object, expected: str) -> BadChildSpec:
+    return BadChildSpec((reason, value), f"{field}={shown(value)}; expected {expected}")
 
 
 def _check_time_for_signal(spec: ChildSpec) -> None:
@@ -322,9 +305,7 @@ def keyed(spec: Any) -> ChildSpec:
         )
     check_depth(spec.id, "id of the child")
     if not is_hashable(spec.id):
-        raise BadChildSpec(
-            ("invalid_id", spec.id), f"id={shown(spec.id)}; expected a value that has a hash"
-        )
+        raise _invalid("invalid_id", "id", spec.id, "a value that has a hash")
     return spec
 
 
@@ -408,9 +389,7 @@ def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     spec = child if type(child) is ChildSpec else _made(child)
     if not overrides:
         return check(spec)
-    unknown = [key for key in overrides if key not in _KEYS]
-    if unknown:
-        raise _unknown_key(unknown[0])
+    _check_fields(overrides)
     return check(_with_fields(spec, dict(all_in_seconds(overrides))))
 
 
@@ -418,9 +397,7 @@ def _made(child: Any) -> ChildSpec:
     if isinstance(child, ChildSpec):
         return child
     if is_mapping(child):
-        for key in child:
-            if key not in _KEYS:
-                raise _unknown_key(key)
+        _check_fields(child)
         for key in ("id", "start"):
             if key not in child:
                 raise BadChildSpec(
@@ -446,9 +423,9 @@ def _made(child: Any) -> ChildSpec:
     return spec
 
 
-def _unknown_key(key: Any) -> BadChildSpec:
-    text = f"a child spec has no key {shown(key)}{suggestion(key, _KEYS)}"
-    return BadChildSpec(("unknown_key", key), f"{text}; expected {', '.join(_KEYS)}")
-
-
-_KEYS = ElectedSpec.__struct_fields__
+def _check_fields(given: Mapping[Any, Any]) -> None:
+    known = ElectedSpec.__struct_fields__
+    for key in given:
+        if key not in known:
+            text = f"a child spec has no key {shown(key)}{suggestion(key, known)}"
+            raise BadChildSpec(("unknown_key", key), f"{text}; expected {', '.join(known)}")

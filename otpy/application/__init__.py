@@ -111,12 +111,8 @@ def load(app: str | ApplicationSpec, *, path: str | Path | None = None) -> None:
             ours.places = [file, *(one for one in ours.places if one != file)]
     if isinstance(app, ApplicationSpec):
         spec = checked(app)
-    elif check_name(app) in ours.loaded:
-        raise ApplicationError(
-            ("already_loaded", app), f"application {shown(app)} is loaded already"
-        )
     else:
-        spec = find(app, ours.places)
+        spec = ours.loaded.get(check_name(app)) or find(app, ours.places)
     included = [
         find(name, ours.places) for name in spec.included_applications if name not in ours.loaded
     ]

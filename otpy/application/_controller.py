@@ -39,6 +39,7 @@ NORMAL_START = "normal"  # the other types are those of distributed applications
 NAME = "application_controller"
 TYPES = ("temporary", "transient", "permanent")
 Answer = tuple[bool, Any]
+Phases = list[tuple[str, list[tuple[type[Application], Any]]]]
 SHUTTING_DOWN: Answer = (False, "shutting_down")
 
 
@@ -112,14 +113,10 @@ class StartPlan:
     cls: type[Application]
     args: Any
     controller: Pid
-    phases: list[tuple[str, list[tuple[type[Application], Any]]]] = field(
-        default_factory=list[tuple[str, list[tuple[type[Application], Any]]]]
-    )
+    phases: Phases
 
 
-def phases_of(
-    spec: ApplicationSpec, loaded: dict[str, ApplicationSpec]
-) -> list[tuple[str, list[tuple[type[Application], Any]]]]:
+def phases_of(spec: ApplicationSpec, loaded: dict[str, ApplicationSpec]) -> Phases:
     """Return each start phase with the classes that run it, in order.
 
     The application comes first, then the included applications that have the same phase.
@@ -131,7 +128,7 @@ def phases_of(
         if one is not None and one not in family:
             family.append(one)
             waiting = [*one.included_applications, *waiting]
-    found: list[tuple[str, list[tuple[type[Application], Any]]]] = []
+    found: Phases = []
     for phase, args in spec.start_phases:
         runs = [(spec.mod[0], args)]
         for one in family:
@@ -244,9 +241,6 @@ def _called(callback: tuple[Any, ...], run: Callable[[], Any]) -> tuple[bool, An
         return False, ("bad_return", (callback, "ignore"))
     except StartError as failed:
         return False, (failed.reason, callback)
-    except ProcessExit as left:
-        current()  # raises if the master was ended; otherwise the callback raised this
-        return False, ("bad_return", (callback, ("EXIT", left.reason)))
     except BaseException as error:  # any exception of a callback is a failed start
         if ends_caller(error):
             raise
@@ -412,9 +406,7 @@ def _stop(state: ControllerState, name: str, timeout: float | None, from_: From)
         with tables.lock:
             del tables.started[name]
         return True, None
-    if _begin_stop(state, name, timeout, [from_]):
-        return None
-    return True, None
+    return None if _begin_stop(state, name, timeout, [from_]) else (True, None)
 
 
 def _begin_stop(
@@ -457,17 +449,13 @@ def _ended(state: ControllerState, name: str, why: Any) -> None:
     else:
         report_exited(name, why, kind)
         _answer(state.starters.pop(name, []), (False, why))
-        if state.deadline is None and takes_the_node_down(kind, why):
+        stops_node = kind == "permanent" or (kind == "transient" and not is_word(why, NORMAL))
+        if state.deadline is None and stops_node:
             label = "application_start_failure" if failed else "application_terminated"
             _take_down((label, name, why))
     _answer(stoppers or [], (True, None))
     if state.deadline is not None:
         _stop_next(state)
-
-
-def takes_the_node_down(kind: str, why: Any) -> bool:
-    """Return whether the node stops when an application of this type ends by itself."""
-    return kind == "permanent" or (kind == "transient" and not is_word(why, NORMAL))
 
 
 def _take_down(reason: tuple[str, str, Any]) -> None:

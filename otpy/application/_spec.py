@@ -120,26 +120,14 @@ def checked(spec: ApplicationSpec) -> ApplicationSpec:
         _check_names(spec.name, key, getattr(spec, key))
     for name in spec.optional_applications:
         if name not in spec.applications:
-            raise _wrong(
-                spec.name,
-                "optional_applications",
-                spec.optional_applications,
-                f"names that stand in applications, as {shown(name)} does not",
-            )
+            expected = f"names that stand in applications, as {shown(name)} does not"
+            raise _wrong(spec.name, "optional_applications", spec.optional_applications, expected)
     for key in ("description", "vsn"):
         if not isinstance(getattr(spec, key), str):
             raise _wrong(spec.name, key, getattr(spec, key), "a str")
-    return replace(
-        spec,
-        mod=_mod(spec),
-        env=check_env(spec.name, spec.env),
-        start_phases=_phases(spec),
-        applications=tuple(spec.applications),
-        optional_applications=tuple(spec.optional_applications),
-        included_applications=tuple(spec.included_applications),
-        registered=tuple(spec.registered),
-        modules=tuple(spec.modules),
-    )
+    names: dict[str, Any] = {key: tuple(getattr(spec, key)) for key in NAMES}
+    mod, env = _mod(spec), check_env(spec.name, spec.env)
+    return replace(spec, mod=mod, env=env, start_phases=_phases(spec), **names)
 
 
 def check_name(name: object) -> str:
@@ -292,9 +280,8 @@ def find(name: str, places: list[Path]) -> ApplicationSpec:
     """Find a specification. Raises ``ApplicationError(("no such application", name))``."""
     searched = list(dict.fromkeys([*places, *_project_files()]))
     for file in searched:
-        found = _in_file(name, file)
-        if found is not None:
-            return found
+        if (table := _applications(file).get(name)) is not None:
+            return from_table(name, table, f"{file} [tool.otpy.applications.{name}]")
     installed = entry_points(group=GROUP)
     for entry in installed:
         if entry.name == name:
@@ -330,13 +317,6 @@ def _applications(file: Path) -> Mapping[str, Any]:
     for key in ("tool", "otpy", "applications"):
         table = table.get(key) if is_mapping(table) else None
     return table if is_mapping(table) else {}
-
-
-def _in_file(name: str, file: Path) -> ApplicationSpec | None:
-    table = _applications(file).get(name)
-    if table is None:
-        return None
-    return from_table(name, table, f"{file} [tool.otpy.applications.{name}]")
 
 
 def _of_entry(name: str, found: Any) -> ApplicationSpec:

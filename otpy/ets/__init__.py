@@ -245,13 +245,6 @@ def _named(table: Table, what: str, error: BadArgument) -> BadArgument:
     return type(error)(f"ets.{what}, table {shown(table.name)}: {error}")
 
 
-def _put(table: Table, what: str, key: Key, row: Row) -> Any:
-    try:
-        return table.data.put(key, row)
-    except BadArgument as error:
-        raise _named(table, what, error) from error
-
-
 def _put_all(table: Table, what: str, new: list[tuple[Key, Row]]) -> Any:
     try:
         return table.data.put(*new[0]) if len(new) == 1 else table.data.put_all(new)
@@ -522,7 +515,7 @@ def _count(table: Table, key: Any, form: Key, change: Any, default: Any) -> Any:
             raise _unknown(table, what, key)
         parts = list(row)
         results = list(map(partial(_add, table, parts), changes))
-        _put(table, what, form, _like(row, parts))
+        _put_all(table, what, [(form, _like(row, parts))])
     return results if is_list(change) else results[0]
 
 

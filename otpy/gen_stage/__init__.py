@@ -234,13 +234,8 @@ class GenStage(GenServer[S], Generic[S]):
           10,000 events, unless you pass another ``buffer_size``.
         - "no_partition": the ``hash`` of a ``PartitionDispatcher`` gave no known partition.
         """
-        LOG.error(
-            "%s %s gives up %d events: %s",
-            type(self).__qualname__,
-            pid_text(process.self_pid()),
-            len(events),
-            reason,
-        )
+        stage = f"{type(self).__qualname__} {pid_text(process.self_pid())}"
+        LOG.error("%s gives up %d events: %s", stage, len(events), reason)
         LOG_THREAD.wait()
         return None
 
@@ -269,13 +264,9 @@ def start_link(
     """Start a stage linked to the caller, as ``gen_server.start_link`` starts a server."""
     timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start_link")
+    _check_module(module)
     return gen_server.start_link(
-        _checked_module(module),
-        arg,
-        name=name,
-        timeout=timeout,
-        max_queue=max_queue,
-        overflow=overflow,
+        module, arg, name=name, timeout=timeout, max_queue=max_queue, overflow=overflow
     )
 
 
@@ -291,21 +282,15 @@ def start(
     """Start a stage as ``start_link`` does, without a link."""
     timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start")
+    _check_module(module)
     return gen_server.start(
-        _checked_module(module),
-        arg,
-        name=name,
-        timeout=timeout,
-        max_queue=max_queue,
-        overflow=overflow,
+        module, arg, name=name, timeout=timeout, max_queue=max_queue, overflow=overflow
     )
 
 
-def _checked_module(module: type[GenStage[Any]]) -> type[GenStage[Any]]:
-    given: object = module
-    if not (isinstance(given, type) and issubclass(given, GenStage)):
+def _check_module(module: object) -> None:
+    if not (isinstance(module, type) and issubclass(module, GenStage)):
         raise BadArgument(f"{shown(module)} is not a GenStage class")
-    return module
 
 
 # Subscriptions.
@@ -353,7 +338,6 @@ def sync_subscribe(
     Raises ``BadArgument`` for an invalid option, and ``CallExit`` if the call to the consumer
     fails.
     """
-    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.sync_subscribe")
     subscription: Subscription = _ask(stage, SubscribeTo(to, checked_options(options)), timeout)
     return subscription
@@ -364,7 +348,7 @@ def async_subscribe(stage: Dest, to: Dest, **options: Unpack[SubscriptionOptions
     cast(stage, SubscribeTo(to, checked_options(options)))
 
 
-def _ask(stage: Dest, request: Any, timeout: float | None = 5.0) -> Any:
+def _ask(stage: Dest, request: Any, timeout: Seconds | None = 5.0) -> Any:
     ok, value = call(stage, request, timeout)
     if not ok:
         raise BadArgument(f"{shown(stage)}: {value}")

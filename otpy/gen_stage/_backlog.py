@@ -14,8 +14,6 @@ COUNT_STEP = 1_000  # events by which a backlog changes before it is reported an
 class Backlog:
     """Reports the problem ``stage_backlog`` of one stage."""
 
-    __slots__ = ("problem", "size", "stage")
-
     def __init__(self, proc: Process, name: str) -> None:
         self.stage = f"{name} {pid_text(proc.pid)}"
         self.problem = Problem(proc.node, LOG, "stage_backlog", self.stage)

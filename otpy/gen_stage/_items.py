@@ -1,5 +1,6 @@
 """The items of a stage's mailbox that do not come from another stage."""
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -45,83 +46,71 @@ class Inform(msgspec.Struct, frozen=True):
 # Items of a stage's own mailbox, and the callbacks that handle them.
 
 
+@dataclass(slots=True, eq=False)
 class Handling(OwnItem):
     """A list of events that ``handle_events`` handles."""
 
-    __slots__ = ("count", "events", "upstream")
+    upstream: "Upstream"
+    events: list[Any]
+    count: int
     callback = "handle_events"
-
-    def __init__(self, upstream: "Upstream", events: list[Any], count: int) -> None:
-        self.upstream = upstream
-        self.events = events
-        self.count = count
 
     def __repr__(self) -> str:
         return f"events {shown(self.events)}"
 
 
+@dataclass(slots=True, eq=False)
 class Asking(OwnItem):
     """A request for events, which ``handle_demand`` handles."""
 
-    __slots__ = ("demand",)
+    demand: int
     callback = "handle_demand"
-
-    def __init__(self, demand: int) -> None:
-        self.demand = demand
 
     def __repr__(self) -> str:
         return f"demand for {self.demand} events"
 
 
+@dataclass(slots=True, eq=False)
 class Ending(OwnItem):
     """The end of a subscription, which ``handle_cancel`` handles."""
 
-    __slots__ = ("upstream", "why")
+    why: tuple[str, Any]
+    upstream: "Upstream | None"  # None in the producer
     callback = "handle_cancel"
-
-    def __init__(self, why: tuple[str, Any], upstream: "Upstream | None") -> None:
-        self.why = why
-        self.upstream = upstream  # in the consumer
 
     def __repr__(self) -> str:
         return f"end of a subscription: {shown(self.why)}"
 
 
+@dataclass(slots=True, eq=False)
 class Subscribing(OwnItem):
     """A new subscription, which ``handle_subscribe`` handles."""
 
-    __slots__ = ("upstream",)
+    upstream: "Upstream | None"  # None in the producer
     callback = "handle_subscribe"
-
-    def __init__(self, upstream: "Upstream | None") -> None:
-        self.upstream = upstream  # in the consumer
 
     def __repr__(self) -> str:
         return "a new subscription"
 
 
+@dataclass(slots=True, eq=False)
 class Failing(OwnItem):
     """Events that are given up, which ``handle_failed`` handles."""
 
-    __slots__ = ("events", "reason")
+    events: list[Any]
+    reason: Any
     callback = "handle_failed"
-
-    def __init__(self, events: list[Any], reason: Any) -> None:
-        self.events = events
-        self.reason = reason
 
     def __repr__(self) -> str:
         return f"{len(self.events)} events that failed: {shown(self.reason)}"
 
 
+@dataclass(slots=True, eq=False)
 class Done(OwnItem):
     """Events that have gone through the pipeline, which ``handle_done`` handles."""
 
-    __slots__ = ("events",)
+    events: list[Any]
     callback = "handle_done"
-
-    def __init__(self, events: list[Any]) -> None:
-        self.events = events
 
     def __repr__(self) -> str:
         return f"{len(self.events)} events that are done"

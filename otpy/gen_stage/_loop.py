@@ -9,8 +9,6 @@ next list of events or a request to the producer's own code, is one more item (`
 messages have their turn, and an async callback needs no second path.
 """
 
-# The table at the end of the file refers to private methods of ``StageLoop``.
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -124,7 +122,7 @@ class StageLoop(DrainingLoop):
             if not isinstance(item, (Call, Cast)) or type_of(item.request) not in REQUESTS:
                 return super().handle(item)
             own = StageLoop._request
-        elif kind is Down and not self._of_subscription(item):
+        elif kind is Down and item.ref not in self.upstreams and item.ref not in self.monitors:
             return super().handle(item)
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
@@ -132,9 +130,6 @@ class StageLoop(DrainingLoop):
 
     def prepare_exit(self, sender: Pid) -> None:
         """Finish the queued events even after a lost lease, because no successor gets them."""
-
-    def _of_subscription(self, down: Down) -> bool:
-        return down.ref in self.upstreams or down.ref in self.monitors
 
     def _request(self, item: Any) -> Any:
         """Handle a request of ``gen_stage``'s functions; the caller of a call gets an answer."""

@@ -81,14 +81,8 @@ def _extra(given: Mapping[Any, Any]) -> dict[str, Any]:
 def _checked_pair(name: str, pair: Any) -> tuple[int, float] | None:
     if pair is None:
         return None
-    if is_tuple(pair):
-        pair = tuple(in_seconds(one) for one in pair)
-    if not (
-        is_tuple(pair)
-        and len(pair) == 2
-        and is_whole(pair[0], 1)
-        and is_seconds(pair[1])
-        and pair[1] > 0
-    ):
-        raise BadArgument(f"{name}={shown(pair)}; expected (events, seconds), both above 0")
-    return pair[0], pair[1]
+    if is_tuple(pair) and len(pair) == 2:
+        events, seconds = map(in_seconds, pair)
+        if is_whole(events, 1) and is_seconds(seconds) and seconds > 0:
+            return events, seconds
+    raise BadArgument(f"{name}={shown(pair)}; expected (events, seconds), both above 0")

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Iterator
 from operator import length_hint
-from typing import Any, Generic, NoReturn, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 from otpy import process
 from otpy._behaviours._closing import ClosingIterator
@@ -233,8 +233,5 @@ class Stream(ClosingIterator, Generic[T]):
             self._absent.append((now + again.pause, again))
             return
         if not is_shutdown(reason) and upstream.options.cancel != "temporary":
-            self._fail(upstream, reason)
-
-    def _fail(self, upstream: Upstream, reason: Any) -> NoReturn:
-        self.close()
-        raise CallExit(reason, ("gen_stage", "stream", (upstream.subscription.pid,)))
+            self.close()
+            raise CallExit(reason, ("gen_stage", "stream", (subscription.pid,)))

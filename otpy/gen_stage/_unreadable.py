@@ -66,8 +66,6 @@ def read_message(message: UnreadMessage) -> Any:
 class UnreadEvent:
     """An event that has gaps."""
 
-    __slots__ = ("event",)
-
     def __init__(self, event: Any) -> None:
         self.event = event
 
@@ -80,8 +78,6 @@ class UnreadEvent:
 
 class UnreadableEvents:
     """The consumer's record of the events of one subscription that it cannot read."""
-
-    __slots__ = ("gives_back", "intake", "retry_at", "subscription", "unread")
 
     def __init__(self, subscription: Subscription, intake: Intake) -> None:
         self.subscription, self.intake = subscription, intake

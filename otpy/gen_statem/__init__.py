@@ -312,7 +312,7 @@ def start_link(
 
     Names, ``timeout`` and errors are those of ``gen_server.start_link``.
     """
-    return _start("start_link", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
+    return _start("start_link", module, arg, name, timeout, max_queue, overflow)[0]
 
 
 def start(
@@ -325,7 +325,7 @@ def start(
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a machine as ``start_link`` does, without a link."""
-    return _start("start", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
+    return _start("start", module, arg, name, timeout, max_queue, overflow)[0]
 
 
 def start_monitor(
@@ -338,7 +338,6 @@ def start_monitor(
     overflow: Overflow | None = None,
 ) -> tuple[Pid, Ref]:
     """Start and monitor a machine; return its pid and the monitor's reference."""
-    timeout = in_seconds(timeout)
     pid, ref = _start("start_monitor", module, arg, name, timeout, max_queue, overflow)
     assert ref is not None
     return pid, ref
@@ -349,10 +348,11 @@ def _start(
     module: type[GenStatem[Any, Any]],
     arg: Any,
     name: Any,
-    timeout: float | None,
+    timeout: Seconds | None,
     max_queue: int | None,
     overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
+    timeout = in_seconds(timeout)
     me = current_for_blocking(f"gen_statem.{how}")
     _check_module(module)
     limit = limit_options(max_queue, overflow, module._otpy_limit)

@@ -176,8 +176,7 @@ class StatemLoop(BehaviourLoop):
             event = Event(INFO, item)
         assert engine is not None
         if kind is TracedCall or kind is TracedCast or kind is Timed:
-            work = partial(self._enter_event, engine, event)
-            return handled(self.proc, item, item.trace, work)
+            return handled(self.proc, item, item.trace, partial(self._enter_event, engine, event))
         return self._perform(engine.event(event))
 
     def _enter_event(self, engine: Statem, event: Event) -> Any:

@@ -16,7 +16,7 @@ only, so that no destructor runs when it is freed.
 
 from collections.abc import Container, Iterator, Sequence
 from itertools import count, islice, repeat, starmap
-from typing import Any, Protocol
+from typing import Any
 
 from otpy.terms.patterns import PLAIN, exact, given
 from otpy.terms.pid import Pid
@@ -32,21 +32,6 @@ def share(pid: Pid, partitions: int) -> int:
     modulo would then leave some partitions empty, so the number is hashed first.
     """
     return ((pid.number * 0x9E3779B1 & 0xFFFFFFFF) >> 8) % partitions
-
-
-class Entries(Protocol):
-    """The entries in one partition of a registry."""
-
-    def holder(self, key: Any, alive: Container[Pid]) -> Pid | None: ...
-    def add(self, key: Any, pid: Pid, value: Any, alive: Container[Pid]) -> Pid | None: ...
-    def drop(self, key: Any, pid: Pid, numbers: Sequence[int] | None = None) -> bool: ...
-    def forget(self, pid: Pid, limit: int, dropped: list[Any]) -> bool: ...
-    def has(self, pid: Pid) -> bool: ...
-    def lookup(self, key: Any, alive: Container[Pid]) -> list[Entry]: ...
-    def keys_of(self, pid: Pid) -> list[Any]: ...
-    def held(self, key: Any, pid: Pid) -> list[tuple[int, Any]]: ...
-    def rows(self, alive: Container[Pid]) -> Iterator[Row]: ...
-    def size(self) -> int: ...
 
 
 class UniqueEntries:
@@ -264,3 +249,6 @@ class DuplicateEntries:
     def size(self) -> int:
         """Return the number of entries."""
         return self._size
+
+
+Entries = UniqueEntries | DuplicateEntries

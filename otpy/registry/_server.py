@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from typing import Any, Literal, Required, TypedDict, cast
 
 from otpy import gen_server, process, supervisor
@@ -28,17 +29,13 @@ ENTRIES_AT_ONCE = 1000  # a dead process's entries that are removed before other
 Keys = Literal["unique", "duplicate"]
 
 
+@dataclass(slots=True, eq=False)
 class Partition:
     """The entries of some processes, and the server that is linked to these processes."""
 
-    __slots__ = ("entries", "lock", "owner")
-
-    def __init__(
-        self, entries: Entries, lock: AbstractContextManager[Any], owner: Pid | None
-    ) -> None:
-        self.entries = entries
-        self.lock = lock
-        self.owner = owner
+    entries: Entries
+    lock: AbstractContextManager[Any]
+    owner: Pid | None
 
 
 class Table:

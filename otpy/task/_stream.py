@@ -151,16 +151,14 @@ class Failed:
     error: OtpyError
 
 
+@dataclass(slots=True)
 class _Running:
     """A running task: its position in the stream, and the result that it has sent."""
 
-    __slots__ = ("pid", "position", "result", "timed_out")
-
-    def __init__(self, position: int, pid: Pid) -> None:
-        self.position = position
-        self.pid = pid
-        self.result: Done[Any] | None = None
-        self.timed_out = False
+    position: int
+    pid: Pid
+    result: Done[Any] | None = None
+    timed_out: bool = False
 
 
 class StreamMonitor(GenServer[None]):

@@ -80,8 +80,6 @@ class Claim:
     this node has the same claim, ``conflict`` says why the process must not start.
     """
 
-    __slots__ = ("code", "conflict", "is_exempt", "key", "node", "pid")
-
     def __init__(self, proc: Process, key: Hashable, subject: str, code: str) -> None:
         self.node = proc.node
         self.pid = proc.pid

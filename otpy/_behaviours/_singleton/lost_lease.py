@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 class LostLease:
     """The filter of one behaviour's mailbox. ``notice`` is the ``Exit``, if a callback gets one."""
 
-    __slots__ = ("notice", "own_items", "proc")
-
     def __init__(self, proc: "Process", notice: Exit | None) -> None:
         self.proc = proc
         self.notice = notice

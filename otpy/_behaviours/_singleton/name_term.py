@@ -41,16 +41,6 @@ TERMINATE_TIME = 1.0  # seconds
 class NameTerm(Term):
     """The term of a behaviour under the name that it was started with."""
 
-    __slots__ = (
-        "given",
-        "hands_over",
-        "latest_lease",
-        "leases_ticks",
-        "loss",
-        "service",
-        "stands_by",
-    )
-
     def __init__(self, loop: "BehaviourLoop", standby: "Standby") -> None:
         has_quorum = isinstance(loop.name, Global) and loop.name.quorum is not None
         super().__init__(loop.proc, standby.key, is_leased=has_quorum)

@@ -54,24 +54,6 @@ MUST_START = "$must_start"  # a key in the dictionary of a supervisor that needs
 class Standby:
     """The registration of a process that waits for its name, or may have to."""
 
-    __slots__ = (
-        "_last",
-        "_not_before",
-        "_pause",
-        "_paused_for",
-        "claim",
-        "has_predecessor",
-        "key",
-        "leases_ticks",
-        "pid",
-        "polls",
-        "ref",
-        "refusal",
-        "restart",
-        "service",
-        "watch",
-    )
-
     def __init__(self, proc: Process, service: Any, key: Any, restart: str | None) -> None:
         self.service = service
         self.key = key

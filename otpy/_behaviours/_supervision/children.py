@@ -8,6 +8,7 @@ from math import inf
 from types import FunctionType, MethodType
 from typing import Any, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from otpy import gen_server, process
@@ -182,9 +183,8 @@ def report_stopped(dropped: DroppedCasts) -> None:
 
     This also works in a supervisor that has been killed while it waited for a later child.
     """
-    me = current_or_none()
-    assert me is not None
-    report_dropped_casts(_shown_name(me), dropped)
+    if dropped and (me := current_or_none()) is not None:
+        report_dropped_casts(_shown_name(me), dropped)
 
 
 def progress(child: Child) -> None:
@@ -215,9 +215,8 @@ def _log(
             if pid is not None:
                 lines.append(f"Pid: {pid!r}")
             lines.append(f"Start Call: {_start_call(spec, extra, shows_data=is_debug)}")
-        shutdown = (
-            "infinity" if spec.shutdown_timeout is None else spec.shutdown or spec.shutdown_timeout
-        )
+        seconds = spec.shutdown_timeout
+        shutdown = "infinity" if seconds is None else spec.shutdown or seconds
         if is_debug:
             lines += [
                 f"Restart: {spec.restart!r}",
@@ -417,13 +416,10 @@ class ChildCount(NamedTuple):
     workers: int
 
 
-class StartCrash:
+class StartCrash(msgspec.Struct):
     """The failure of a start function that raised or exited; ``reason`` is the exit reason."""
 
-    __slots__ = ("reason",)
-
-    def __init__(self, reason: Any) -> None:
-        self.reason = reason
+    reason: Any
 
 
 def failure_reason(failure: Any) -> Any:
@@ -620,7 +616,7 @@ def stop_children(
     stopping = _Stopping(current(), list(children), dropped)
     stopping.signal_children(pause)
     stopping.wait()
-    return stopping.odd
+    return stopping.failures
 
 
 class _Stopping:
@@ -631,9 +627,9 @@ class _Stopping:
         self.children = children
         self.pids: dict[Pid, Child] = {}
         self.waiting: dict[Ref, Child] = {}
-        self.faster: dict[Pid, Any] = {}  # exit reasons of children that ended before their signal
+        self.early_reasons: dict[Pid, Any] = {}  # of children that ended before their signal
         self.by_timeout: dict[float, list[Ref]] = {}  # monitors of children, by shutdown timeout
-        self.odd: list[tuple[Child, Any]] = []
+        self.failures: list[tuple[Child, Any]] = []
         self.seen = 0  # the number of messages in the mailbox that were examined
 
     def parts(self, of: list[Any]) -> Iterator[list[Any]]:
@@ -718,7 +714,7 @@ class _Stopping:
             if type(item) is Down and item.ref in self.waiting:
                 self.gone(self.waiting.pop(item.ref), item.reason)
             elif type(item) is Exit and item.pid in self.pids:
-                self.faster[item.pid] = item.reason
+                self.early_reasons[item.pid] = item.reason
 
     def is_ours(self, item: Any) -> bool:
         if type(item) is Down:
@@ -727,7 +723,7 @@ class _Stopping:
 
     def gone(self, child: Child, reason: Any) -> None:
         assert child.pid is not None
-        reason = self.faster.get(child.pid, reason)
+        reason = self.early_reasons.get(child.pid, reason)
         if child.spec.shutdown_timeout == 0.0:
             expected = is_word(reason, KILLED)
         elif is_word(reason, NORMAL):
@@ -735,7 +731,7 @@ class _Stopping:
         else:
             expected = is_shutdown(reason)
         if not expected:
-            self.odd.append((child, reason))
+            self.failures.append((child, reason))
         elif child.pid in self.me.node.counts.dropped:
             note_stopped(self.me, child, self.dropped)
 
@@ -770,7 +766,8 @@ def become_supervisor() -> None:
 def stop_trees(node: Node, seconds: float) -> None:
     """Stop the supervisors at the top of their trees, the latest first, within ``seconds``."""
     until = node.clock.now() + seconds
-    for pid in sorted(_tops(node), key=lambda pid: pid.number, reverse=True):
+    tops = [x.pid for x in list(node.procs.values()) if supervises(x) and not _below(node, x)]
+    for pid in sorted(tops, key=lambda pid: pid.number, reverse=True):
         # The supervisor may have ended already, for example along with the process that started it.
         with suppress(CallExit):
             if not stop_in_time(pid, max(0.0, until - node.clock.now())):
@@ -785,14 +782,6 @@ def stop_in_time(supervisor: Pid, seconds: float) -> bool:
     except CallTimeout:
         return False
     return True
-
-
-def _tops(node: Node) -> list[Pid]:
-    return [
-        proc.pid
-        for proc in list(node.procs.values())
-        if supervises(proc) and not _below(node, proc)
-    ]
 
 
 def _below(node: Node, proc: Process) -> bool:

@@ -156,25 +156,6 @@ class Statem:
     ``accepts`` returns whether a class may become the callback module.
     """
 
-    __slots__ = (
-        "_entering",
-        "_inserted",
-        "_postpone",
-        "_set",
-        "accepts",
-        "current",
-        "data",
-        "due",
-        "modules",
-        "next_data",
-        "next_state",
-        "number",
-        "postponed",
-        "queue",
-        "state",
-        "timers",
-    )
-
     def __init__(
         self,
         state: Any,

@@ -254,20 +254,14 @@ def test_tsup_01_a_task_whose_owner_is_gone_does_not_run(run: Runner) -> None:
     def body() -> None:
         boss = started(run)
         from otpy.task import _process as _task
-        from otpy.task_supervisor import _spec
+        from otpy.task_supervisor import _start_call
 
         me = self_pid()
         dead = process.spawn(lambda: None, green=run.green)
         gone(dead)
-        child = _spec(
-            "test",
-            boss,
-            _task.Origin(me, (me,)),
-            dead,
-            process.send,
-            (me, "ran"),
-            green=run.green,
-        )
+        origin = _task.Origin(me, (me,))
+        start = _start_call(boss, origin, dead, process.send, (me, "ran"), run.green)
+        child = {"id": "task", "start": start, "restart": "temporary"}
         pid = dynamic_supervisor.start_child(boss, child)
         gone(pid)
         nothing_more()
