@@ -30,7 +30,6 @@ from otpy._behaviours._orderly_end import OrderlyEnd
 from otpy._behaviours._singleton import standby as _standby
 from otpy._behaviours._singleton.holders import allowance_of, is_cluster_wide
 from otpy._behaviours._singleton.lost_lease import LostLease
-from otpy._behaviours._state_mistakes import REUSED_ARGUMENT, is_reused_argument
 from otpy._behaviours._sys_protocol import LEAVE, Debug
 from otpy._behaviours.results import NoReply, Reply, Stop
 from otpy._runtime._current import is_cancelled
@@ -175,8 +174,6 @@ def _log_termination(
     casts = 0 if _has_supervisor_that_counts(loop) else count_casts(proc, has_crashed=True)
     if casts:
         lines.append(f"Mailbox: the process ends{dropped_text(casts, 'cast')}")
-    if _restarts_with_same_state(loop):
-        lines.append(REUSED_ARGUMENT)
     if status["log"]:
         lines.append(f"Log: {shown(status['log'], MAX_TEXT)}")
     if client is not None and proc.node.is_here(client):
@@ -218,12 +215,6 @@ def _has_supervisor_that_counts(loop: "BehaviourLoop") -> bool:
         return False  # the supervisor does not know the pid of a child that fails to start
     parent = None if loop.parent is None else loop.proc.node.procs.get(loop.parent)
     return loop.as_child is not None or behaviour_of(parent).supervises
-
-
-def _restarts_with_same_state(loop: "BehaviourLoop") -> bool:
-    if loop.as_child is None or loop.is_internal:
-        return False
-    return is_reused_argument(loop.shown().get(loop.secret), loop.as_child.spec.start)
 
 
 def _first_lines(

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from otpy import CallExit, GenServer, Reply, gen_server, process, sys
+from otpy import GenServer, Reply, gen_server, process, sys
 from otpy.testing import eventually
 
 
@@ -15,13 +15,6 @@ class Runner(GenServer, isolated=True, restart="temporary"):
 
     def handle_info(self, message, state):
         pass
-
-
-def test_the_start_argument_of_the_child_is_a_copy(start_supervised, caplog):
-    with pytest.raises(CallExit):
-        gen_server.call(start_supervised((Runner, [])), "no function", timeout=None)
-    assert "raised TypeError" in caplog.text
-    assert "start argument" not in caplog.text
 
 
 @pytest.mark.parametrize("is_from_outside", [False, True])
