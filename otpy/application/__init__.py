@@ -64,7 +64,6 @@ from otpy._runtime._current import current_for_blocking, ends_caller
 from otpy._runtime.arguments import check_flag, check_timeout
 from otpy._runtime.reports import reason_of
 from otpy.application._controller import LOG, TYPES, controller, shown_end
-from otpy.application._machine import Circular, Missing, Needs, start_order
 from otpy.application._spec import (
     KEYS,
     Application,
@@ -195,7 +194,9 @@ def ensure_all_started(
     _check_type(type)
     current_for_blocking("application.ensure_all_started")
     wanted = list(app) if isinstance(app, (list, tuple)) else [app]
-    order = _order([check_name(name) for name in wanted])
+    order: list[str] = []
+    for name in wanted:
+        _add_in_order(order, check_name(name), (), is_optional=False)
     done: list[str] = []
     for name in order:
         try:
@@ -215,34 +216,29 @@ def _stop_again(app: str) -> None:
         LOG.info("application %s had ended before it was stopped again: %s", app, gone)
 
 
-def _order(wanted: list[str]) -> tuple[str, ...]:
-    """Load the applications and all that they need; return the order in which to start them."""
-    ours = tables()
-    known: dict[str, Needs] = {}
-    waiting = [(name, True) for name in wanted]
-    while waiting:
-        name, needed = waiting.pop()
-        if name in known:
-            continue
-        try:
-            _loaded(name, name)
-        except ApplicationError as failed:
-            if failed.reason != ("no such application", name):
-                raise
-            if needed:
-                raise ApplicationError((name, failed.reason), str(failed)) from failed
-            continue
-        spec = ours.loaded[name]
-        known[name] = Needs(spec.applications, spec.optional_applications)
-        waiting += [(one, one not in spec.optional_applications) for one in spec.applications]
-    match start_order(wanted, known):
-        case Circular(path):
-            shown = " needs ".join(path)
-            raise ApplicationError((path[0], ("circular_dependency", path)), f"circular: {shown}")
-        case Missing(name, _):
-            raise ApplicationError((name, ("no such application", name)))
-        case order:
-            return order
+def _add_in_order(order: list[str], name: str, above: tuple[str, ...], is_optional: bool) -> None:
+    """Load an application, and append it to ``order`` behind all those that it needs.
+
+    ``above`` are the applications whose needs have led to this one.
+    """
+    if name in order:
+        return
+    if name in above:
+        path = (*above[above.index(name) :], name)
+        text = f"circular: {' needs '.join(path)}"
+        raise ApplicationError((name, ("circular_dependency", path)), text)
+    try:
+        _loaded(name, name)
+    except ApplicationError as failed:
+        if failed.reason != ("no such application", name):
+            raise
+        if is_optional:
+            return
+        raise ApplicationError((name, failed.reason), str(failed)) from failed
+    spec = tables().loaded[name]
+    for needed in spec.applications:
+        _add_in_order(order, needed, (*above, name), needed in spec.optional_applications)
+    order.append(name)
 
 
 def stop(app: str, timeout: Seconds | None = None) -> None:

@@ -145,3 +145,10 @@ def test_a_start_that_failed_is_told_once(node: Node, start: Callable[[str], Any
     assert text.startswith("application 'shop' did not start: ")
     assert text.count("did not start") == 1
     assert "returned an error: 'bad'" in text
+
+
+def test_what_is_needed_starts_first_from_left_to_right_and_once(node):
+    needs = {"a": ("c", "b"), "b": ("d", "c"), "c": (), "d": ()}
+    for name, needed in needs.items():
+        application.load(application.ApplicationSpec(name, applications=needed))
+    assert application.ensure_all_started(["a", "b", "a"]) == ["c", "d", "b", "a"]
