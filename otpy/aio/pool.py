@@ -12,7 +12,7 @@ status = _wrap.awaited(_sync.status)
 """Return the pool's ``size``, the pids of its ``workers``, and four numbers."""
 
 stop = _wrap.awaited(_sync.stop)
-"""Stop a pool and its workers. Requests that wait fail; those under way may finish."""
+"""Stop a pool once its workers have handled the waiting casts. Calls that still wait fail."""
 
 __all__ = ["start_link", "status", "stop"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -4,8 +4,8 @@
 at a time. If it crashes, only that request fails, with the worker's exit reason, and the pool
 starts another worker. Workers that fail to start are tried again after growing pauses.
 
-A pool is the supervisor of its workers: ``supervisor.which_children`` lists them. When its own
-supervisor stops it, the workers first handle the waiting casts, within their ``shutdown`` time.
+A pool is the supervisor of its workers: ``supervisor.which_children`` lists them. When the pool is
+stopped, the workers first handle the waiting casts, within their ``shutdown`` time.
 """
 
 from typing import Any
@@ -120,7 +120,7 @@ def status(pool: process.Dest) -> dict[str, Any]:
 
 
 def stop(pool: process.Dest) -> None:
-    """Stop a pool and its workers. Requests that wait fail; those under way may finish."""
+    """Stop a pool once its workers have handled the waiting casts. Calls that still wait fail."""
     current_for_blocking("pool.stop")
     gen_server.stop(pool)
 

@@ -49,7 +49,7 @@ from otpy.terms.handover import Proof, Unhandled, unhandled
 from otpy.terms.messages import Exit, Response
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import reason_text
-from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_shutdown, is_word
 from otpy.terms.signals import CallSignal
 from otpy.terms.values import type_of
 
@@ -187,7 +187,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         node = self.me.node
         began = node.clock.now()
         has_deadline = node.deadline.keep(self.me.pid)
-        if is_word(reason, SHUTDOWN):
+        if is_shutdown(reason):
             self._finish_casts(state)
         if casts := sum(job.from_ is None for job in state.waiting):
             self._report_loss(f"drops its waiting casts: {casts}")

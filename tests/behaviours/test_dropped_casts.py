@@ -394,6 +394,24 @@ def test_a_pool_keeps_its_own_count_of_waiting_casts(caplog):
     assert "dropping" not in caplog.text
 
 
+def test_pool_stop_lets_the_workers_handle_the_waiting_casts():
+    handled = []
+
+    class Worker(GenServer):
+        def handle_cast(self, mail, state):
+            process.sleep(1)
+            handled.append(mail)
+
+    def cast_and_stop():
+        pool.start_link(Worker, size=1, name="mail")
+        for mail in range(3):
+            gen_server.cast("mail", mail)
+        pool.stop("mail")
+
+    Simulation(1).run(cast_and_stop)
+    assert handled == [0, 1, 2]
+
+
 def test_the_line_is_no_warning_in_a_test_program(caplog, monkeypatch):
     monkeypatch.undo()
     with caplog.at_level(logging.INFO, "otpy.supervisor"):

@@ -131,19 +131,6 @@ def test_a_call_that_is_given_up_while_the_workers_start_is_never_handled(tmp_pa
         assert process.info(self_pid(), "messages") == {"messages": []}
 
 
-def test_a_pool_that_stops_counts_the_casts_that_it_drops(node, caplog):
-    pool.start_link(Plain, name="ocr", size=1)
-    occupied = (block, self_pid())
-    for request in (occupied, "second", "third"):
-        gen_server.cast("ocr", request)
-    _, worker = process.receive(tuple, timeout=60)
-    await_status("ocr", waiting=2)
-    stopping = task.async_(pool.stop, "ocr")
-    eventually(lambda: "drops its waiting casts: 2" in caplog.text)
-    process.send(worker, "go")
-    task.await_(stopping, 60)
-
-
 @pytest.mark.parametrize("kind", [Plain, Server])
 def test_a_walk_down_the_tree_lists_the_workers_and_asks_none_of_them(forks, kind):
     boss = supervisor.start_link([pool.child_spec(kind, size=2)])
