@@ -99,6 +99,23 @@ def test_a_cast_to_the_wrong_kind_of_name_raises(start_supervised):
     gen_server.cast(Global("nobody"), "add")
 
 
+@pytest.mark.parametrize(("own", "other"), [("tea", Global("tea")), (Global("tea"), "tea")])
+def test_a_server_may_cast_to_its_namesake_of_the_other_kind(start_supervised, own, other):
+    class Relay(GenServer, name=own):
+        @gen_server.request
+        def relay(self, state):
+            gen_server.cast(other, "add")
+            return "sent"
+
+    assert gen_server.call(start_supervised(Relay), Relay.relay()) == "sent"
+
+
+def test_a_global_name_that_this_node_claims_may_be_free_beside_a_local_one(start_supervised):
+    start_supervised(Cart)
+    gen_server.stop(gen_server.start(Stock, None, name=Global("cart")))
+    gen_server.cast(Global("cart"), "add")
+
+
 def test_the_name_of_an_election_points_to_election_call(start_supervised):
     class Feed(Leader, election=Pg("feed")):
         pass

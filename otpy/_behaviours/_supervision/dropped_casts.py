@@ -8,14 +8,17 @@ import logging
 from collections import Counter
 
 from otpy._behaviours._loop import BehaviourLoop
+from otpy._behaviours._singleton.claims import Claims, name_key
 from otpy._behaviours._supervision.titles import title_of
 from otpy._behaviours.child_spec import ChildSpec
+from otpy._runtime._mistakes import check_dropped_cast
 from otpy._runtime._test_program import is_test_program
 from otpy._runtime.limits import described
 from otpy._runtime.logger import logger
 from otpy._runtime.mailbox import dropped_text
 from otpy._runtime.process_state import Process
 from otpy._runtime.reports import with_report
+from otpy.terms.names import Global
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.supervisor")
@@ -53,6 +56,26 @@ def report_dropped_casts(supervisor: str, dropped: DroppedCasts) -> None:
         f"{receivers}. {REMEDY}",
         extra=with_report({"label": "dropped_casts", "dropped_messages": total}),
     )
+
+
+def note_cast_to_free_name(sender: Process, name: object) -> None:
+    """Do as ``note_cast_to_nobody``. Raises ``NotRegistered`` for a name of the wrong kind."""
+    if not _has_both_kinds(sender, name):
+        check_dropped_cast(sender.node, name)
+    note_cast_to_nobody(sender, name)
+
+
+def _has_both_kinds(sender: Process, name: object) -> bool:
+    """Return whether the program is known to use a name both locally and globally.
+
+    A sender that has the name of the other kind cannot mean itself. And a global name that a
+    process of this node waits for is free only during a takeover.
+    """
+    if isinstance(name, Global):
+        is_claimed = name_key("global", name.name) in sender.node.own(Claims).oldest
+        return is_claimed or sender.name == name.name
+    own: object = sender.server.name if isinstance(sender.server, BehaviourLoop) else None
+    return isinstance(own, Global) and own.name == name
 
 
 def note_cast_to_nobody(sender: Process, server: object) -> None:
