@@ -24,20 +24,18 @@ from otpy._behaviours._callback_module import CodeChangeRefused
 from otpy._behaviours.child_spec import ChildSpec
 from otpy._behaviours.results import NoReply, Ok, Stop
 from otpy._runtime._current import THREAD, current
-from otpy._runtime._default import default_or_none
-from otpy._runtime._mistakes import warn_once, warning_named
 from otpy._runtime.actor_refs import actor_ref as actor_ref
 from otpy._runtime.actor_refs._actors import StartingRef, SupervisedRef
 from otpy._runtime.actor_refs._futures import fail
 from otpy._runtime.actor_refs._sending import send_to, watch
 from otpy._runtime.delivery import answer_call
-from otpy._runtime.logger import logger
 from otpy._runtime.mailbox import queue_length
 from otpy._runtime.process_state import From, Process
 from otpy._runtime.reports import function_name, reason_of
 from otpy._runtime.signatures import signature
 from otpy.gen_server import GenServer
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit
+from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NORMAL, Crash
 from otpy.terms.texts import shown
@@ -46,14 +44,6 @@ from otpy.terms.texts import shown
 # private methods of an actor's loop. If these change, processes on threads or supervised actors do
 # not run. Check with tests/pykka_/test_pykka_child.py and tests/pykka_/test_actor_ref.py.
 
-LOG = logger("otpy.supervisor")
-NAME_IN_KWARGS = (
-    "pykka_child({cls}, name=...) passes the name to the **{kwargs} of __init__, so the process "
-    "has no name, and actor_ref will not find it. To name the process, supervise a subclass of "
-    "{cls} whose __init__ takes neither name nor **{kwargs}. If the name is meant for the actor, "
-    "make it an explicit parameter of __init__"
-)
-
 
 def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: Any) -> ChildSpec:
     """Return the child specification of a Pykka actor, ``actor_class(*args, **kwargs)``.
@@ -61,9 +51,8 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
     Its ``id`` is the class; ``supervisor.child_spec(spec, id=..., restart=...)`` changes it.
 
     With ``name=`` the actor's process has that name, and ``actor_ref(name)`` finds it after each
-    restart. If the actor's ``__init__`` itself takes ``name`` or ``**kwargs``, it gets the argument
-    instead, and the process has no name. For ``**kwargs``, otpy logs a warning. To name such an
-    actor, supervise a subclass whose ``__init__`` takes neither.
+    restart. If the actor's ``__init__`` takes ``**kwargs``, it gets the name too. If it has a
+    parameter ``name``, only the actor gets the argument, and the process has no name.
 
     All code of the actor, from ``__init__`` to ``on_stop``, runs as the supervised process, so
     ``self_pid()``, links and monitors are the actor's. Messages are handled in order of arrival:
@@ -94,27 +83,21 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
         raise BadArgument(
             f"pykka_child({shown(actor_class)}): expected a class of pykka.ThreadingActor"
         )
-    name = kwargs.pop("name") if "name" in kwargs and not _takes_name(actor_class) else None
+    name = _name_of_process(actor_class, kwargs) if "name" in kwargs else None
     start = (start_link, (actor_class, args, kwargs, name))
     return ChildSpec(id=actor_class, start=start, modules=(actor_class,))
 
 
-def _takes_name(actor_class: type[pykka.ThreadingActor]) -> bool:
-    """Return whether the actor's ``__init__`` accepts ``name=``. Warn if it may do so by chance."""
+def _name_of_process(actor_class: type[pykka.ThreadingActor], kwargs: dict[str, Any]) -> Any:
+    """Return the process's name, and remove it from ``kwargs`` unless ``__init__`` takes it."""
     if actor_class.__init__ is pykka.ThreadingActor.__init__:
-        return False  # it accepts any arguments, and uses none
+        return kwargs.pop("name")  # it accepts any arguments, and uses none
     parameters = signature(actor_class).parameters
     if "name" in parameters:
-        return True
-    rest = next((one.name for one in parameters.values() if one.kind is one.VAR_KEYWORD), None)
-    if rest is None:
-        return False
-    text = NAME_IN_KWARGS.format(cls=actor_class.__qualname__, kwargs=rest)
-    if (node := default_or_none()) is None:
-        LOG.warning("%s", text, extra=warning_named("actor_name_in_kwargs"))
-    else:
-        warn_once(node, "actor_name_in_kwargs", text, LOG)
-    return True
+        return None
+    if any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
+        return kwargs["name"] if isinstance(kwargs["name"], (str, type, Global, Via)) else None
+    return kwargs.pop("name")
 
 
 def start_link(

@@ -17,18 +17,6 @@ class Kind(NamedTuple):
 
 WARNINGS: dict[str, Kind] = {
     # Servers, supervisors and tasks.
-    "actor_name_in_kwargs": Kind(
-        loggers=("otpy.supervisor",),
-        quote="so the process has no name, and actor_ref will not find it",
-        cause=(
-            "The actor's `__init__` takes `**kwargs`, so `pykka_child` has passed `name=` to the "
-            "actor instead of naming its process."
-        ),
-        remedy=(
-            "To name the process, supervise a subclass whose `__init__` takes neither `name` nor "
-            "`**kwargs`. If the name is meant for the actor, make it an explicit parameter."
-        ),
-    ),
     "callback_as_separate_process": Kind(
         loggers=("otpy.gen_server",),
         quote="has used otpy as a separate process",

@@ -465,21 +465,12 @@ class Configurable(Plain):
         self.options = options
 
 
-def test_a_name_that_goes_into_kwargs_gets_one_warning(start_supervised, caplog) -> None:
-    pykka_child(Configurable, colour="red")
-    pykka_child(Named, name="given")
-    pykka_child(Plain, name="plain")
-    assert caplog.text == ""
-    pid = start_supervised(pykka_child(Configurable, name="x"))
-    pykka_child(Configurable, name="y")
-    assert process.actor_ref(pid).proxy().options.get() == {"name": "x"}
-    assert process.whereis("x") is None
-    (warning,) = caplog.records
-    assert warning.levelname == "WARNING"
-    assert "subclass of Configurable whose __init__ takes neither name nor **options" in caplog.text
+def test_a_name_that_goes_into_kwargs_names_the_process_too(start_supervised) -> None:
+    start_supervised(pykka_child(Configurable, name="x"))
+    assert process.actor_ref("x").proxy().options.get() == {"name": "x"}
 
 
-def test_the_advice_for_kwargs_names_the_process(start_supervised, caplog) -> None:
+def test_a_subclass_without_kwargs_does_not_get_the_name(start_supervised, caplog) -> None:
     class Red(Configurable):
         def __init__(self, colour: str) -> None:
             super().__init__(colour=colour)
