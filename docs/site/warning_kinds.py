@@ -17,19 +17,6 @@ class Kind(NamedTuple):
 
 WARNINGS: dict[str, Kind] = {
     # Servers, supervisors and tasks.
-    "callback_as_separate_process": Kind(
-        loggers=("otpy.gen_server",),
-        quote="has used otpy as a separate process",
-        cause=(
-            "An async callback of a server that does not run on the event loop has used otpy, and "
-            "got a temporary process for that. The pid, links and subscriptions of that process "
-            "end with the callback."
-        ),
-        remedy=(
-            "To run the whole server on the event loop, define `init` with `async def` and without "
-            "a decorator."
-        ),
-    ),
     "returned_starter": Kind(
         loggers=("otpy.supervisor",),
         quote="which started it with start_link, has returned",

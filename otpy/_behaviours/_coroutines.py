@@ -10,12 +10,12 @@ from collections.abc import Coroutine, Generator
 from typing import Any
 
 from otpy._runtime._current import TASK_PROCESS, THREAD
-from otpy._runtime._mistakes import warn_once
 from otpy._runtime.framework import scoped
 from otpy._runtime.offload import await_coroutine
 from otpy._runtime.process_state import Process
 from otpy._runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine_function
+from otpy.terms.errors import BadArgument
 from otpy.terms.plain import class_name
 
 MAX_DECORATORS = 20
@@ -32,24 +32,24 @@ def wraps_coroutine_function(function: object) -> bool:
     return False
 
 
-def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any]) -> Any:
-    """Wait, as the server ``proc``, for the coroutine of a callback; return its result."""
+def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any], is_last: bool) -> Any:
+    """Wait, as the server ``proc``, for the coroutine of a callback; return its result.
+
+    Raises ``BadArgument`` if the coroutine has become a process of its own, unless it ``is_last``.
+    """
     node = proc.node
     can_act = proc.sched is None or node.simulated  # a green process is bound to its thread
 
     async def run() -> Any:
         TASK_PROCESS.set(None)
-        try:
-            return await (_as_process(proc, coroutine) if can_act else coroutine)
-        finally:
-            if TASK_PROCESS.get() is not None:
-                warn_once(
-                    node,
-                    "callback_as_separate_process",
-                    f"An async callback of {class_name(cls)} has used otpy as a separate process, "
-                    "whose pid, links and subscriptions end with the callback. To run the whole "
-                    "server on the event loop, define init with async def and without a decorator",
-                )
+        result = await (_as_process(proc, coroutine) if can_act else coroutine)
+        if TASK_PROCESS.get() is not None and not is_last:
+            raise BadArgument(
+                f"an async callback of {class_name(cls)} has used otpy as a separate process, "
+                "whose pid, links and subscriptions end with the callback. To run the whole "
+                "server on the event loop, define init with async def and without a decorator"
+            )
+        return result
 
     async def run_in_scope() -> Any:
         return await scoped(node, run)

@@ -712,7 +712,7 @@ class BehaviourLoop:
         """Return a callback's result. A server that cannot await a coroutine waits for it here."""
         if type_of(result) is not CoroutineType or self.is_async:
             return result
-        return run_for(self.proc, type_of(self.module), result)
+        return run_for(self.proc, type_of(self.module), result, self.is_terminating)
 
     def completed_or_crash(self, result: Any, item: Any) -> Any:
         """Do as ``completed``, and end the process if the coroutine raises."""

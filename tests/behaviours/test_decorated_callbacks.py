@@ -10,6 +10,7 @@ from otpy import (
     GenStatem,
     NoReply,
     Ok,
+    StartError,
     agent,
     aio,
     gen_server,
@@ -51,9 +52,8 @@ def use_a_decorated_server(green):
 
 
 @pytest.mark.parametrize("green", [False, True])
-def test_the_callbacks_run_as_their_server(node, green, caplog):
+def test_the_callbacks_run_as_their_server(node, green):
     use_a_decorated_server(green)
-    assert "separate process" not in caplog.text
 
 
 def test_the_callbacks_run_in_a_simulation():
@@ -73,14 +73,25 @@ def test_a_decorator_may_still_run_the_coroutine_itself(start_supervised):
     assert gen_server.call(start_supervised(Server), Server.get()) == 1
 
 
-def test_a_link_that_ends_with_the_callback_gets_a_warning(start_supervised, caplog):
+def test_a_link_that_would_end_with_the_callback_is_refused(node):
     class Server(GenServer):
         @logged
         async def init(self, arg):
             return Ok(await aio.supervisor.start_link([]))
 
-    start_supervised(Server)
-    assert "separate process" in caplog.text
+    with pytest.raises(StartError, match="separate process"):
+        gen_server.start(Server, None)
+
+
+def test_an_async_terminate_may_start_a_task(node):
+    results = []
+
+    class Server(GenServer):
+        async def terminate(self, reason, state):
+            results.append(await aio.task.await_(aio.task.async_(abs, -1)))
+
+    gen_server.stop(gen_server.start(Server, None))
+    assert results == [1]
 
 
 def test_a_state_machine_may_have_them(node):
