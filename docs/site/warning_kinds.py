@@ -54,15 +54,6 @@ WARNINGS: dict[str, Kind] = {
             "Otherwise you can silence the warning."
         ),
     ),
-    "unused_stream": Kind(
-        loggers=("otpy.task",),
-        quote="for any item, because its result was never iterated",
-        cause=(
-            "A stream of tasks was dropped before anything iterated over it, so none of its tasks "
-            "has run."
-        ),
-        remedy="Loop over the stream, or pass it to `list`.",
-    ),
     # Hordes and durable servers.
     "changed_read_only_state": Kind(
         loggers=("otpy.gen_server",),

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import pairwise
 from opcode import opname
-from types import CodeType, FunctionType, GetSetDescriptorType, ModuleType
+from types import CodeType, FrameType, FunctionType, GetSetDescriptorType, ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from otpy.terms.values import UNSET, is_tuple, type_of
@@ -257,6 +257,21 @@ def may_assign(code: CodeType, position: int) -> bool:
 def discarded_values(code: CodeType, offset: int) -> Value:
     """Return the origins of the value that the ``POP_TOP`` at an offset discards."""
     return Flow(code).stacks.get(offset, [ANYTHING])[-1]
+
+
+def discards_result_of(frame: FrameType, function: str) -> bool:
+    """Return whether a frame is in a statement that only calls a function of this name."""
+    code, at = frame.f_code, frame.f_lasti + 2
+    if not IS_KNOWN_PYTHON:
+        return False
+    while at < len(code.co_code) and not code.co_code[at]:  # skip the inline caches of the call
+        at += 2
+    if at >= len(code.co_code) or opname[code.co_code[at]] != "POP_TOP":
+        return False
+    return all(
+        isinstance(one, Path) and (one.variable, *one.steps)[-2:-1] == (function,)
+        for one in discarded_values(code, at)
+    )
 
 
 def names_of(function: FunctionType) -> dict[str, Any]:

@@ -24,7 +24,6 @@ class AsyncStream:
         self._node = node
 
     def __aiter__(self) -> Self:
-        iter(self._stream)  # so that the stream counts as used
         return self
 
     async def __anext__(self) -> Done[Any] | Exited:

@@ -409,6 +409,7 @@ def async_stream[A, T](
       a new OS process do not count towards ``timeout``.
 
     Unlike ``executor.map``, this function starts no task by itself: the tasks start as you iterate.
+    A line that throws the iterator away raises ``TypeError``.
 
     The process that takes the first result must take all the others, too. No message from the tasks
     enters its mailbox.

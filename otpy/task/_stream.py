@@ -17,10 +17,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, Generic, Literal, Self, TypedDict, TypeVar
+from typing import Any, ClassVar, Final, Generic, Literal, TypedDict, TypeVar
 
 from otpy import gen_server, process
 from otpy._behaviours import isolation
+from otpy._behaviours._bytecode import discards_result_of
 from otpy._behaviours._closing import ClosingIterator
 from otpy._behaviours.results import Done, Exited, NoReply, Ok, Stop
 from otpy._runtime._current import (
@@ -30,19 +31,18 @@ from otpy._runtime._current import (
     may_wait,
     running_loop,
 )
-from otpy._runtime._default import default_or_none
-from otpy._runtime._mistakes import warn_once, warning_named
 from otpy._runtime._watch.interrupt import is_own
 from otpy._runtime.arguments import check_flag, check_function, check_timeout
 from otpy._runtime.process_state import Cast, From, Process
 from otpy._runtime.reports import code_name
+from otpy._runtime.source_lines import OTPY
 from otpy._runtime.spawning import kind_of
 from otpy._runtime.threads import ThreadProcess
 from otpy._runtime.waiting import receive_answer
 from otpy._system.kernel import granted_cpus, usable_cpus
 from otpy.gen_server import GenServer
 from otpy.task._machine import StreamWindow
-from otpy.task._process import LOG, Origin, Task, end, origin, start_async, take_variables
+from otpy.task._process import Origin, Task, end, origin, start_async, take_variables
 from otpy.terms.errors import (
     BadArgument,
     CallExit,
@@ -321,11 +321,7 @@ class Stream(ClosingIterator, Generic[A, T]):
         self._window = StreamWindow(most, options.ordered)
         self.consumer: Process | None = None
         self._monitor: Pid | None = None
-        self._is_unused = True  # True until the stream is iterated or closed
-
-    def __iter__(self) -> Self:
-        self._is_unused = False  # ``zip`` may have no need for the first result
-        return self
+        _refuse_if_discarded(options)
 
     def _take_inputs(self, window: StreamWindow) -> list[tuple[int, A]]:
         source, taken = self._source, list[tuple[int, A]]()
@@ -354,7 +350,7 @@ class Stream(ClosingIterator, Generic[A, T]):
     def _part(self) -> Pid | None:
         """Mark the stream as over; return its monitor if that must still be closed."""
         monitor, self._monitor = self._monitor, None
-        self._source, self._is_unused = None, False
+        self._source = None
         self._window.ended = True  # the consumer's thread may still be using it
         self._window = StreamWindow(1, False)
         self._window.ended = True
@@ -371,7 +367,7 @@ class Stream(ClosingIterator, Generic[A, T]):
 
     def __next__(self) -> Done[T] | Exited:
         """Wait for the next result and return it."""
-        called, self._is_unused = self._options.called, False
+        called = self._options.called
         if running_loop() is not None and not may_wait():
             raise WouldBlockLoop(
                 f"{called} would block the event loop of this thread; "
@@ -434,8 +430,6 @@ class Stream(ClosingIterator, Generic[A, T]):
     def __del__(self) -> None:
         # If the consumer's own code drops the stream, as after a ``break``, this may wait for the
         # tasks. The garbage collector may run at any time, even during a call, so it must not wait.
-        if getattr(self, "_is_unused", False):
-            _warn_of_unused(self._options)
         if getattr(self, "_monitor", None) is None:
             return
         if may_wait() and is_own(sys._getframe(1), ""):
@@ -444,19 +438,17 @@ class Stream(ClosingIterator, Generic[A, T]):
             self.abandon()
 
 
-def _warn_of_unused(options: Options) -> None:
-    """Warn of a stream that was dropped before it ran any task. This starts no node."""
-    text = (
-        f"{options.called} has not run {code_name(options.fn)} for any item, because its result "
-        "was never iterated. Unlike executor.map, a stream starts its tasks only in a loop over "
-        "its results, such as a for loop or list(...)"
-    )
-    me = current_or_none()
-    node = default_or_none() if me is None else me.node
-    if node is None:
-        LOG.warning("%s", text, extra=warning_named("unused_stream"))
-    else:
-        warn_once(node, "unused_stream", text, LOG)
+def _refuse_if_discarded(options: Options) -> None:
+    """Raise ``TypeError`` if the user's statement throws away the stream that it is making."""
+    frame = sys._getframe()
+    while frame.f_back is not None and frame.f_code.co_filename.startswith(OTPY):
+        frame = frame.f_back
+    function = options.called.partition(".")[2]
+    if discards_result_of(frame, function):
+        raise TypeError(
+            f"{options.called}(...) only builds an iterator, and this line throws it away. Its "
+            "tasks start in a loop over the results, so pass it to list, or use it in a for loop"
+        )
 
 
 def _runs_here(proc: Process) -> bool:

@@ -23,9 +23,7 @@ from otpy._runtime.limits import described
 from otpy._runtime.logger import LOG_THREAD
 from otpy.election._memory import Memory, MemoryServer
 from otpy.testing import eventually
-from tests.helpers import programs
 from tests.helpers.logs import warnings_in
-from tests.helpers.programs import PYTHON, own_home
 
 
 def listen(url="broker", *, port=1):
@@ -205,62 +203,17 @@ def warnings_now(caplog):
     return warnings_in(caplog)
 
 
-@pytest.mark.parametrize(
-    "make",
-    [
-        task.async_stream,
-        aio.task.async_stream,
-        lambda *args: task_supervisor.async_stream(task_supervisor.start_link(), *args),
-    ],
-)
-def test_a_stream_that_is_never_iterated_gets_one_warning(node, caplog, recwarn, make):
-    for _ in range(3):
-        make(["a"], download)
-    (text,) = warnings_now(caplog)
-    assert f"async_stream has not run {__name__}.download for any item" in text
-    assert not recwarn.list
+def test_a_line_that_throws_a_stream_away_is_refused(node):
+    jobs = task_supervisor.start_link()
+    with pytest.raises(TypeError, match="throws it away"):
+        task.async_stream(["a"], len)
+    with pytest.raises(TypeError, match="throws it away"):
+        aio.task.async_stream(["a"], len, timeout=1)
+    with pytest.raises(TypeError, match="throws it away"):
+        task_supervisor.async_stream_nolink(jobs, ["a"], len)
 
 
-def closed_by_block(stream):
-    with stream:
-        pass
-
-
-@pytest.mark.parametrize(
-    "use",
-    [
-        list,
-        next,
-        closed_by_block,
-        lambda stream: stream.close(),
-        lambda stream: list(zip([], stream, strict=False)),
-        lambda stream: task.async_stream(stream, str).close(),
-    ],
-)
-def test_a_stream_that_is_used_or_closed_gets_none(node, caplog, use):
-    use(task.async_stream(["a", "b"], len))
-    assert warnings_now(caplog) == []
-
-
-def test_nor_does_an_async_stream_or_one_that_could_not_be_made(node, caplog):
-    async def main():
-        async with aio.task.async_stream(["a"], len):
-            pass
-        await aio.task.async_stream(["a"], len).aclose()
-        aiter(aio.task.async_stream(["a"], len))
-        return [done.value async for done in aio.task.async_stream(["a"], len)]
-
-    assert process.await_coroutine(main()) == [1]
-    with pytest.raises(ValueError, match="expected an iterable"):
-        task.async_stream(7, len)
-    assert warnings_now(caplog) == []
-
-
-@pytest.mark.parametrize(
-    "statement", ["task.async_stream([1], str)", "kept = task.async_stream([1], str)"]
-)
-def test_a_script_without_a_node_is_warned_and_passes_with_warnings_as_errors(tmp_path, statement):
-    command = [PYTHON, "-W", "error", "-c", f"from otpy import task\n{statement}"]
-    done = programs.run(command, env=own_home(tmp_path))
-    assert done.stderr.startswith("task.async_stream has not run builtins.str for any item")
-    assert len(done.stderr.splitlines()) == 1
+def test_a_stream_that_another_function_keeps_is_not_refused(node):
+    streams = []
+    streams.extend(map(task.async_stream, [["a"]], [len]))
+    assert [done.value for done in streams[0]] == [1]

@@ -17,7 +17,7 @@ PRELOAD = (*RUN, "otpy.cron", "otpy.election", "otpy.horde.dynamic_supervisor", 
 # The warnings about plain workers. A reader who follows the manual must never see one of them.
 MISTAKES = re.compile(
     r".*(has backoff=, but|has stopped .*, dropping \d+ unhandled cast|which it created with "
-    r"asyncio|with start_link, has returned|was never iterated|callback_mode as a method).*"
+    r"asyncio|with start_link, has returned|callback_mode as a method).*"
 )
 
 
