@@ -258,18 +258,6 @@ WARNINGS: dict[str, Kind] = {
         remedy="Change the setting as the message says.",
     ),
     # Databases, web servers and metrics.
-    "collector_without_node": Kind(
-        loggers=("otpy.metrics",),
-        quote="metrics.collector() finds no node",
-        cause=(
-            "Metrics were requested while the program had no default node, so the collector has "
-            "returned none."
-        ),
-        remedy=(
-            "Pass the node to `metrics.collector`. If the request only came before the node had "
-            "started, you need not act."
-        ),
-    ),
     "recycled_worker": Kind(
         loggers=("otpy.wsgi",),
         quote="this worker serves nothing while its tree stops",

@@ -44,9 +44,8 @@ from prometheus_client.registry import Collector
 from otpy._inspection.web_server import server_id
 from otpy._runtime._current import current, current_or_none, may_wait, shares_thread
 from otpy._runtime._default import default_or_none
-from otpy._runtime._mistakes import warning_named
-from otpy._runtime.node import Node
-from otpy.metrics._collector import LOG, METRICS, Metrics
+from otpy._runtime.node import Node, running_nodes
+from otpy.metrics._collector import METRICS, Metrics
 from otpy.metrics._series import Series
 from otpy.metrics._workers import Plain, Workers, merged, plain
 from otpy.terms.errors import BadArgument
@@ -143,22 +142,12 @@ class _Scrape(Collector):
         self._node = node
         self._workers = workers
         self._program = program
-        self._warned = False
 
     def describe(self) -> Iterable[Family]:
         return _described()
 
     def collect(self) -> Iterable[Family]:
-        node = self._node or default_or_none()
-        if _NESTED.get():
-            return []
-        if node is None:
-            if not self._warned:
-                self._warned = True
-                LOG.warning(
-                    "metrics.collector() finds no node; pass the node to it",
-                    extra=warning_named("collector_without_node"),
-                )
+        if _NESTED.get() or (node := self._node or default_or_none() or _only_node()) is None:
             return []
         own = _own(node, self._program)
         server = server_id() if self._workers and node.router is not None else None
@@ -167,6 +156,14 @@ class _Scrape(Collector):
         ask = partial(node.own(Workers).ask, node, server, _answer_worker, self._program)
         others = _on_thread(ask)
         return merged({node.name: plain(own), **others})
+
+
+def _only_node() -> Node | None:
+    """Return the program's node, or None if none runs yet. Raises ``BadArgument`` for several."""
+    nodes = set(running_nodes())
+    if len(nodes) > 1:
+        raise BadArgument("metrics.collector() finds several nodes; pass one of them to it")
+    return nodes.pop() if nodes else None
 
 
 def _family(name: str, series: Series) -> Family:
@@ -206,7 +203,7 @@ def collector(node: Node | None = None, *, workers: bool = True) -> Collector:
     """Return a collector of otpy's metrics alone: ``REGISTRY.register(metrics.collector())``.
 
     Without ``node`` it has those of the node that the caller runs on. Outside a process, as at
-    import, it is the node that the web worker runs at the time of the scrape. ``workers`` is the
+    import, it is the node that the program runs at the time of the scrape. ``workers`` is the
     option of ``app``, but here it covers only otpy's metrics, and not your own.
 
     If you register the collector before the node has started, the counters begin with the first

@@ -39,8 +39,9 @@ from otpy.cron import Cron, MemoryLedger
 from otpy.election import Leader, Memory, MemoryServer
 from otpy.metrics import _collector as collector
 from otpy.testing import eventually
-from tests.helpers import needs
+from tests.helpers import needs, programs
 from tests.helpers.nodes import COOKIE
+from tests.helpers.programs import PYTHON, own_home
 
 
 class Orders(GenServer):
@@ -477,3 +478,23 @@ def test_a_green_process_can_scrape(node):
 
 def test_5_minutes_are_the_limit():
     assert collector.GONE_PEER_TIME == 300.0
+
+
+NODES_OF_A_COLLECTOR = """
+from otpy import BadArgument, Node, metrics
+
+collector = metrics.collector()
+assert not collector.collect()
+with Node():
+    assert "otpy_ready" in [family.name for family in collector.collect()]
+    with Node():
+        try:
+            collector.collect()
+        except BadArgument as error:
+            print(error)
+"""
+
+
+def test_a_collector_finds_the_only_node_and_refuses_to_choose_among_several(tmp_path):
+    done = programs.run([PYTHON, "-c", NODES_OF_A_COLLECTOR], env=own_home(tmp_path))
+    assert "several nodes" in done.stdout
