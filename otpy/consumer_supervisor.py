@@ -54,7 +54,6 @@ from otpy.gen_stage._options import subscriptions
 from otpy.gen_stage._results import Consumer, Manual
 from otpy.gen_stage._subscriptions import Upstream
 from otpy.process import Dest
-from otpy.supervisor import _flags_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
@@ -205,7 +204,7 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
         become_supervisor()
         module, given = arg
         self.callback, self._otpy_drains = module, module._otpy_drains
-        flags = _flags_of(self.callback, given, Flags)
+        flags = self.flags_of(self.callback, given, Flags)
         if not isinstance(flags, Flags):
             return flags
         self.template = flags.child

@@ -9,6 +9,7 @@ The children stop in parallel. All of them get the exit signal "shutdown", and e
 ``shutdown`` time to end.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
@@ -17,19 +18,18 @@ from msgspec.structs import replace
 
 from otpy import gen_server, process
 from otpy._behaviours._callback_module import SupervisorClass, name_of
-from otpy._behaviours._internal_server import InternalServer, as_request, safe_get
+from otpy._behaviours._internal_server import as_request, safe_get
 from otpy._behaviours._machines.supervision import (
     Child,
     Dynamic,
-    DynamicStep,
     Pause,
     Shutdown,
     StartChild,
+    Step,
     check_intensity,
     wrong_flag,
 )
 from otpy._behaviours._supervision.children import (
-    LOG,
     TRIED_AGAIN,
     ChildCount,
     ChildInfo,
@@ -38,11 +38,9 @@ from otpy._behaviours._supervision.children import (
     become_supervisor,
     child_info,
     failure_reason,
-    note_end,
     note_failed_restart,
     note_surrender,
     report,
-    report_end,
     report_stopped,
     start,
     start_or_stand_by,
@@ -50,18 +48,17 @@ from otpy._behaviours._supervision.children import (
     stop_children,
 )
 from otpy._behaviours._supervision.dropped_casts import DroppedCasts
-from otpy._behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
+from otpy._behaviours._supervision.pauses import begin_pause, forget_failures
+from otpy._behaviours._supervision.server import SupervisorServer
 from otpy._behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
 from otpy._behaviours.child_spec import child_spec as checked
 from otpy._behaviours.results import Ignore, Ok, Reply, Stop
 from otpy._runtime._current import current_for_blocking
 from otpy._runtime.arguments import check_flag
-from otpy.process import Dest, monotonic_time
-from otpy.supervisor import _flags_of
+from otpy.process import Dest
 from otpy.terms.backoff import backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
-from otpy.terms.messages import Exit
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
@@ -166,58 +163,24 @@ def _options(arg: Any) -> dict[str, Any]:
     )
 
 
-class Driver(InternalServer[Dynamic]):
+class Driver(SupervisorServer[Dynamic]):
     """The process behind a dynamic supervisor."""
 
-    _otpy_kind = "pooled"
-    supervises = True
-    log = LOG
     title = "DynamicSupervisor"
     callback: type = DynamicSupervisor
-    extra: tuple[Any, ...] = ()
-
-    def _otpy_callback_class(self) -> type:
-        return self.callback
-
-    def children(self, state: Dynamic) -> list[Child]:
-        return list(state.children.values())
 
     def init(self, arg: tuple[type[DynamicSupervisor] | None, Any]) -> Any:
         become_supervisor()
         module, given = arg
         self.callback = module or DynamicSupervisor
-        flags = _flags_of(module, given, Flags)
+        flags = self.flags_of(module, given, Flags)
         if not isinstance(flags, Flags):
             return flags
         self.extra = flags.extra_arguments
         return Ok(Dynamic(flags.max_restarts, flags.max_seconds, flags.max_children))
 
-    def handle_info(self, message: Any, state: Dynamic) -> Any:
-        match message:
-            case Exit(Pid() as pid, reason):
-                child = state.children.get(pid)
-                if child is None:
-                    return None
-                note_end(child, reason)
-                steps = state.exited(pid, reason, monotonic_time(), draw_for(child))
-                report_end(child, pid, reason, steps, self.extra)
-                return self._perform(steps, state, child, pid)
-            case (str("$retry"), Pid() as pid):
-                child = state.children.get(pid)
-                if child is None or not child.restarting or child.paused_until is not None:
-                    return None
-                steps = state.retry(child, monotonic_time(), draw_for(child))
-                return self._perform(steps, state, child, None)
-            case (str("$resume"), Pid() as pid):
-                child = state.children.get(pid)
-                if child is None or not child.is_due(monotonic_time()):
-                    return None
-                return self._perform(state.resume(child), state, child, None)
-            case _:
-                return super().handle_info(message, state)
-
     def _perform(
-        self, steps: list[DynamicStep], state: Dynamic, cause: Child, ended: Pid | None
+        self, steps: Sequence[Step], state: Dynamic, cause: Child, ended: Pid | None
     ) -> Any:
         for step in steps:
             match step:
@@ -237,6 +200,8 @@ class Driver(InternalServer[Dynamic]):
                     note_surrender(cause, ended, state)
                     report(cause, "shutdown", why, "caused shutdown", self.extra)
                     return Stop(SHUTDOWN)
+                case _:
+                    raise AssertionError(step)  # the other steps concern siblings
         return None
 
     def terminate(self, reason: Any, state: Dynamic) -> None:

@@ -26,7 +26,7 @@ when it is restarted, and its first start fails with "already_started".
 """
 
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, TypedDict, get_args
@@ -37,10 +37,9 @@ from otpy import gen_server, process
 from otpy._behaviours._callback_module import (
     CodeChangeRefused,
     SupervisorClass,
-    instance_of,
     name_of,
 )
-from otpy._behaviours._internal_server import InternalServer, as_request, safe_get
+from otpy._behaviours._internal_server import as_request, safe_get
 from otpy._behaviours._machines.supervision import (
     AutoShutdown,
     Child,
@@ -56,7 +55,6 @@ from otpy._behaviours._machines.supervision import (
     wrong_flag,
 )
 from otpy._behaviours._supervision.children import (
-    LOG,
     LOST_TERM_PAUSE,
     MANY_CHILDREN,
     TRIED_AGAIN,
@@ -68,14 +66,12 @@ from otpy._behaviours._supervision.children import (
     become_supervisor,
     child_info,
     ended_badly,
-    note_end,
     note_failed_restart,
     note_sibling,
     note_stopped,
     note_surrender,
     progress,
     report,
-    report_end,
     report_stopped,
     start_or_stand_by,
     start_result,
@@ -84,6 +80,7 @@ from otpy._behaviours._supervision.children import (
 from otpy._behaviours._supervision.children import start as start_child_process
 from otpy._behaviours._supervision.dropped_casts import DroppedCasts
 from otpy._behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
+from otpy._behaviours._supervision.server import SupervisorServer
 from otpy._behaviours._supervision.stop_limits import StopLimits
 from otpy._behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
 from otpy._behaviours.results import Ignore, Ok, Reply, Stop
@@ -180,59 +177,6 @@ def _check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
         )
 
 
-def _flags_of[F](module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
-    """Return the flags from ``init`` of a supervisor's class; without a class, ``given`` itself.
-
-    If ``init`` returns ``Ignore``, so does this function. For any other value it returns ``Stop``
-    with OTP's ``{bad_return, ...}``.
-    """
-    flags = given if module is None else _timed_init(module, given)
-    if isinstance(flags, (kind, Ignore)):
-        return flags
-    return Stop(("bad_return", (module, "init", flags)))
-
-
-def _timed_init(module: type[Any], given: Any) -> Any:
-    """Take over the ``stall_limit`` of a supervisor's class, and call its ``init`` under it."""
-    me = current()
-    loop: Any = me.server
-    driver = loop.module
-    driver._otpy_stall_limit = getattr(module, "_otpy_stall_limit", None)
-    me.node.stalls.expect(driver._otpy_stall_limit)
-    driver._otpy_runs_user_code = True
-    try:
-        return instance_of(module).init(given)
-    finally:
-        driver._otpy_runs_user_code = False
-        me.begin_callback()
-
-
-# ``sys.change_code`` for supervisors: new flags and specifications, the same running children.
-
-
-def _change(before: type, arg: Any, module: type, state: Restarts) -> type:
-    """Apply the flags and specifications of ``module``; return the callback class from now on.
-
-    ``before`` is ``Supervisor`` itself if the supervisor was started with a list. Then nothing
-    changes, because there is no class whose ``init`` gave the flags. Nor does anything change if
-    ``init`` returns ``IGNORE``. Raises ``CodeChangeRefused``.
-    """
-    if not issubclass(module, Supervisor):
-        raise CodeChangeRefused(("bad_module", f"{shown(module)} is not a Supervisor class"))
-    if before is Supervisor:
-        return before
-    try:
-        flags = _flags_of(module, arg, Flags)
-    except (BadFlags, BadChildSpec) as bad:
-        raise CodeChangeRefused(bad.reason) from None
-    if isinstance(flags, Stop):
-        raise CodeChangeRefused(flags.reason)
-    if isinstance(flags, Ignore):
-        return before
-    _apply(flags, state)
-    return module
-
-
 def _apply(flags: Flags, state: Restarts) -> None:
     """Replace the flags and specifications; start and stop no child.
 
@@ -282,27 +226,18 @@ class Supervisor(SupervisorClass, kernel=True):
         return of_class(cls, arg, type="supervisor")
 
 
-class Driver(InternalServer[Restarts]):
+class Driver(SupervisorServer[Restarts]):
     """The process behind a supervisor."""
 
-    _otpy_kind = "pooled"
-    supervises = True
-    log = LOG
     title = "Supervisor"
     callback: type = Supervisor
     arg: Any = None
-
-    def _otpy_callback_class(self) -> type:
-        return self.callback
-
-    def children(self, state: Restarts) -> list[Child]:
-        return list(state.children.values())
 
     def init(self, arg: tuple[type[Supervisor] | None, Any]) -> Any:
         become_supervisor()
         module, given = arg
         self.callback, self.arg = module or Supervisor, given
-        flags = _flags_of(module, given, Flags)
+        flags = self.flags_of(module, given, Flags)
         if not isinstance(flags, Flags):
             return flags
         state = Restarts(flags.strategy, flags.max_restarts, flags.max_seconds, flags.auto_shutdown)
@@ -330,34 +265,25 @@ class Driver(InternalServer[Restarts]):
         return Ok(state)
 
     def _otpy_changed_to(self, module: type, old_vsn: Any, state: Restarts, extra: Any) -> Any:
-        self.callback = _change(self.callback, self.arg, module, state)
+        """Apply the flags and specifications of a new class. Raises ``CodeChangeRefused``."""
+        if not issubclass(module, Supervisor):
+            raise CodeChangeRefused(("bad_module", f"{shown(module)} is not a Supervisor class"))
+        if self.callback is Supervisor:  # it was started with a list, so no class gave the flags
+            return self, state
+        try:
+            flags = self.flags_of(module, self.arg, Flags)
+        except (BadFlags, BadChildSpec) as bad:
+            raise CodeChangeRefused(bad.reason) from None
+        if isinstance(flags, Stop):
+            raise CodeChangeRefused(flags.reason)
+        if isinstance(flags, Flags):
+            _apply(flags, state)
+            self.callback = module
         return self, state
 
-    def handle_info(self, message: Any, state: Restarts) -> Any:
-        match message:
-            case Exit(Pid() as pid, reason):
-                child = state.by_pid.get(pid)
-                if child is None:
-                    return None
-                note_end(child, reason)
-                steps = state.exited(pid, reason, monotonic_time(), draw_for(child))
-                report_end(child, pid, reason, steps)
-                return self._perform(steps, state, child, pid)
-            case (str("$retry"), child_id):
-                child = safe_get(state.children, child_id)
-                if child is None or not child.restarting or child.paused_until is not None:
-                    return None
-                steps = state.retry(child, monotonic_time(), draw_for(child))
-                return self._perform(steps, state, child, None)
-            case (str("$resume"), child_id):
-                child = safe_get(state.children, child_id)
-                if child is None or not child.is_due(monotonic_time()):
-                    return None
-                return self._perform(state.resume(child), state, child, None)
-            case _:
-                return super().handle_info(message, state)
-
-    def _perform(self, steps: list[Step], state: Restarts, cause: Child, ended: Pid | None) -> Any:
+    def _perform(
+        self, steps: Sequence[Step], state: Restarts, cause: Child, ended: Pid | None
+    ) -> Any:
         dropped: DroppedCasts = []
         for number, step in enumerate(steps):
             if dropped and not isinstance(step, StopChild):

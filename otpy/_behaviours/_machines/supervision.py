@@ -291,9 +291,6 @@ def wants_restart(restart: Restart, reason: Any) -> bool:
     return not is_shutdown(reason)
 
 
-DynamicStep = StartChild | Pause | Shutdown
-
-
 class Dynamic(msgspec.Struct):
     """The children of a dynamic supervisor; ``max_children`` is None for no limit."""
 
@@ -302,6 +299,11 @@ class Dynamic(msgspec.Struct):
     max_children: int | None = None
     children: dict[Pid, Child] = msgspec.field(default_factory=dict[Pid, Child])
     recent: deque[float] = msgspec.field(default_factory=deque[float])
+
+    @property
+    def by_pid(self) -> dict[Pid, Child]:
+        """The children, under the name that ``Restarts`` has for them."""
+        return self.children
 
     def full(self) -> bool:
         """Return whether the limit is reached; children that are being restarted count."""
@@ -324,7 +326,7 @@ class Dynamic(msgspec.Struct):
             self.children.pop(child.pid, None)
         child.restarting, child.paused_until = False, None
 
-    def exited(self, pid: Pid, reason: Any, now: float, draw: float = 0.0) -> list[DynamicStep]:
+    def exited(self, pid: Pid, reason: Any, now: float, draw: float = 0.0) -> list[Step]:
         """Handle the end of a child that the supervisor did not stop."""
         child = self.children.get(pid)
         if child is None or child.restarting:
@@ -336,14 +338,12 @@ class Dynamic(msgspec.Struct):
         self.forget(child)
         return []
 
-    def resume(self, child: Child) -> list[DynamicStep]:
+    def resume(self, child: Child) -> list[Step]:
         """Start a child whose pause is over."""
         child.paused_until = None
         return [StartChild(child)]
 
-    def retry(
-        self, child: Child, now: float, draw: float = 0.0, ran: float = 0.0
-    ) -> list[DynamicStep]:
+    def retry(self, child: Child, now: float, draw: float = 0.0, ran: float = 0.0) -> list[Step]:
         """Restart a child after its end or after a failed restart, and count the restart."""
         if child.backoff is not None or child.is_in_takeover:
             return [child.pause(now, ran, draw)]
