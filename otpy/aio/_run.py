@@ -194,19 +194,6 @@ def _with_node(signature: inspect.Signature) -> inspect.Signature:
     return signature.replace(parameters=sorted([*parameters, node], key=lambda one: one.kind))
 
 
-def offloaded[**P, R](fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
-    """Make a coroutine function of ``fn``, which runs on a pool thread, as a process of its own.
-
-    It is for functions that call a user's function, because that may block its thread.
-    """
-
-    @wraps(fn)
-    async def awaitable(*args: P.args, **kwargs: P.kwargs) -> R:
-        return await blocking(fn, *args, **kwargs)
-
-    return awaitable
-
-
 def on_thread[**P, R](fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
     """Make a coroutine function of ``fn``, which runs on a thread without a process.
 

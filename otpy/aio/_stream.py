@@ -1,7 +1,6 @@
 """``async_stream`` for coroutines, which read it with ``async for``."""
 
 from collections.abc import Callable, Iterable
-from functools import wraps
 from typing import Any, Self, Unpack
 
 from otpy import task
@@ -59,13 +58,3 @@ def async_stream(
 ) -> AsyncStream:
     """Do as ``task.async_stream``, with its options, for ``async for``."""
     return AsyncStream(task.async_stream(enumerable, fn, *args, **options), node)
-
-
-def streamed[**P](fn: Callable[P, Stream[Any, Any]]) -> Callable[P, AsyncStream]:
-    """Wrap a function that returns a stream, so that it returns an ``AsyncStream``."""
-
-    @wraps(fn)
-    def streaming(*args: P.args, **kwargs: P.kwargs) -> AsyncStream:
-        return AsyncStream(fn(*args, **kwargs))
-
-    return streaming

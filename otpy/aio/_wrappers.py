@@ -5,11 +5,12 @@ show the string below that line, because they cannot see the docstring through t
 """
 
 from collections.abc import Callable, Coroutine
+from functools import wraps
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
 from otpy._behaviours._requests import Within
 from otpy._runtime.node import Node
-from otpy.aio import _run, _stream
+from otpy.aio import _run
 from otpy.aio._stream import AsyncStream
 from otpy.task._stream import Stream
 
@@ -75,8 +76,13 @@ class Wrappers:
         return self._named(made)
 
     def offloaded(self, fn: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
-        """Run ``fn`` on a pool thread, as a process of its own."""
-        return self._named(_run.offloaded(fn))
+        """Run ``fn`` on a pool thread, as a process of its own, because it may block."""
+
+        @wraps(fn)
+        async def awaitable(*args: P.args, **kwargs: P.kwargs) -> T:
+            return await _run.blocking(fn, *args, **kwargs)
+
+        return self._named(awaitable)
 
     def on_thread(self, fn: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Run ``fn`` on a thread without a process."""
@@ -84,9 +90,23 @@ class Wrappers:
 
     def streamed(self, fn: Callable[P, Stream[Any, Any]]) -> Callable[P, AsyncStream]:
         """Return the stream of ``fn`` as an ``AsyncStream``."""
-        return self._named(_stream.streamed(fn))
+
+        @wraps(fn)
+        def streaming(*args: P.args, **kwargs: P.kwargs) -> AsyncStream:
+            return AsyncStream(fn(*args, **kwargs))
+
+        return self._named(streaming)
 
     def _named(self, function: F) -> F:
         """Give a wrapper the names under which pickle and other nodes look for it."""
         function.__module__, function.__qualname__ = "otpy.aio", self._prefix + function.__name__
         return function
+
+
+def export(module: dict[str, Any]) -> None:
+    """Set ``__all__`` and ``dir()`` of a module to its names that have no underscore in front.
+
+    A module that passes on imported names lists them itself, because type checkers need that.
+    """
+    names = sorted(name for name in module if not name.startswith("_"))
+    module.update(__all__=names, __dir__=names.copy)

@@ -17,5 +17,4 @@ start = _wrap.awaited(_sync.start)
 stop = _wrap.awaited(_sync.stop)
 """Stop an application; return when it has ended. ``Application.stop/1``."""
 
-__all__ = ["ensure_all_started", "ensure_started", "start", "stop"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

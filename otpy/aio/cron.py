@@ -50,21 +50,4 @@ run_now = _wrap.awaited(_sync.run_now)
 runs = _wrap.awaited(_sync.runs)
 """Return the records of up to ``most`` slots, the latest first."""
 
-__all__ = [
-    "add",
-    "add_many",
-    "backfill",
-    "entries",
-    "explain",
-    "find",
-    "get",
-    "last_run",
-    "next_runs",
-    "pause",
-    "remove",
-    "reschedule",
-    "resume",
-    "run_now",
-    "runs",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -23,12 +23,4 @@ terminate_child = _wrap.awaited(_sync.terminate_child)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child, the newest first; every id is "undefined"."""
 
-__all__ = [
-    "count_children",
-    "start_child",
-    "start_link",
-    "stop",
-    "terminate_child",
-    "which_children",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

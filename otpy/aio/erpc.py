@@ -17,5 +17,4 @@ receive_response = _wrap.awaited(_sync.receive_response)
 wait_response = _wrap.awaited(_sync.wait_response)
 """Wait as ``receive_response``; after the timeout the caller can wait again."""
 
-__all__ = ["call", "multicall", "receive_response", "wait_response"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -13,5 +13,4 @@ class Table:
     """Start a process that owns a public table, linked to the caller; return its pid."""
 
 
-__all__ = ["Table"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

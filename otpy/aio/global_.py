@@ -41,18 +41,4 @@ trans = _wrap.awaited(_sync.trans, links=True)
 unregister_name = _wrap.awaited(_sync.unregister_name)
 """Release a name; an unknown name is ignored."""
 
-__all__ = [
-    "add_member",
-    "del_lock",
-    "disconnect",
-    "members",
-    "re_register_name",
-    "register_name",
-    "remove_member",
-    "set_lock",
-    "start",
-    "sync",
-    "trans",
-    "unregister_name",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -32,15 +32,4 @@ stop = _wrap.awaited(_sync.stop)
 view = _wrap.on_node(_sync.view)
 """Ask every connected node which nodes it sees; wait ``timeout`` seconds at most."""
 
-__all__ = [
-    "connect",
-    "disconnect",
-    "ping",
-    "spawn",
-    "spawn_link",
-    "spawn_monitor",
-    "start",
-    "stop",
-    "view",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -20,5 +20,4 @@ stop = _wrap.awaited(_sync.stop)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each partition, the last one first; the ids are the partitions' numbers."""
 
-__all__ = ["count_children", "resize", "start_link", "stop", "which_children"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

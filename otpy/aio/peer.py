@@ -20,5 +20,4 @@ start_link = _wrap.on_node(_sync.start_link, links=True)
 stop = _wrap.awaited(_sync.stop)
 """Stop the peer's node gracefully, and return when its OS process has ended."""
 
-__all__ = ["call", "os_pid", "start", "start_link", "stop"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

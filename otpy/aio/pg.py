@@ -17,5 +17,4 @@ start = _wrap.awaited(_sync.start)
 start_link = _wrap.awaited(_sync.start_link, links=True)
 """Start a scope on this node, linked to the caller."""
 
-__all__ = ["join", "leave", "start", "start_link"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -14,5 +14,4 @@ status = _wrap.awaited(_sync.status)
 stop = _wrap.awaited(_sync.stop)
 """Stop a pool once its workers have handled the waiting casts. Calls that still wait fail."""
 
-__all__ = ["start_link", "status", "stop"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -83,32 +83,4 @@ transfer_leadership = _wrap.awaited(_sync.transfer_leadership)
 trigger_election = _wrap.awaited(_sync.trigger_election)
 """Make a member stand for election now. Raises ``NotDone`` if it does not run."""
 
-__all__ = [
-    "accept_replay",
-    "add_member",
-    "aux_command",
-    "backup",
-    "consistent_query",
-    "delete_cluster",
-    "fail_command",
-    "force_delete_server",
-    "force_shrink_to",
-    "key_metrics",
-    "leader_query",
-    "leave_and_delete_server",
-    "local_query",
-    "members",
-    "members_info",
-    "process_command",
-    "remove_member",
-    "replace_member",
-    "restart_server",
-    "restore",
-    "start",
-    "start_cluster",
-    "start_link",
-    "stop_server",
-    "transfer_leadership",
-    "trigger_election",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -11,5 +11,4 @@ dispatch = _wrap.offloaded(_sync.dispatch)
 start_link = _wrap.on_node(_sync.start_link, links=True)
 """Start a registry linked to the caller; return its supervisor's pid."""
 
-__all__ = ["dispatch", "start_link"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -20,5 +20,4 @@ nb_yield = _wrap.awaited(_sync.nb_yield)
 yield_ = _wrap.awaited(_sync.yield_)
 """Wait for the value, or a ``BadRpc``, of an ``async_call``."""
 
-__all__ = ["block_call", "call", "multicall", "nb_yield", "yield_"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -35,16 +35,4 @@ terminate_child = _wrap.awaited(_sync.terminate_child)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child, the newest first."""
 
-__all__ = [
-    "count_children",
-    "delete_child",
-    "get_callback_module",
-    "get_childspec",
-    "restart_child",
-    "start_child",
-    "start_link",
-    "stop",
-    "terminate_child",
-    "which_children",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -47,20 +47,4 @@ terminate = _wrap.awaited(_sync.terminate)
 trace = _wrap.awaited(_sync.trace)
 """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
 
-__all__ = [
-    "change_code",
-    "get_state",
-    "get_status",
-    "install",
-    "log",
-    "log_to_file",
-    "no_debug",
-    "remove",
-    "replace_state",
-    "resume",
-    "statistics",
-    "suspend",
-    "terminate",
-    "trace",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

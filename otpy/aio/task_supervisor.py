@@ -32,15 +32,4 @@ stop = _wrap.awaited(_sync.stop)
 terminate_child = _wrap.awaited(_sync.terminate_child)
 """Stop a task. Raises ``ChildError("not_found")``. ``Task.Supervisor.terminate_child``."""
 
-__all__ = [
-    "async_",
-    "async_nolink",
-    "async_stream",
-    "async_stream_nolink",
-    "children",
-    "start_child",
-    "start_link",
-    "stop",
-    "terminate_child",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -8,5 +8,4 @@ _wrap = _wrappers.Wrappers("timer")
 sleep = _wrap.awaited(_sync.sleep)
 """Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox."""
 
-__all__ = ["sleep"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

@@ -23,5 +23,4 @@ unregister_name = _wrap.awaited(_sync.unregister_name)
 whereis_name = _wrap.awaited(_sync.whereis_name)
 """Return the process that has a name in ``global``, or None."""
 
-__all__ = ["del_lock", "register_name", "send", "set_lock", "unregister_name", "whereis_name"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

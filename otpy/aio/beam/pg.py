@@ -14,5 +14,4 @@ leave = _wrap.awaited(_sync.leave)
 start_link = _wrap.awaited(_sync.start_link, links=True)
 """Start a scope on this node, linked to the caller."""
 
-__all__ = ["join", "leave", "start_link"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

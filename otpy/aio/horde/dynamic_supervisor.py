@@ -35,16 +35,4 @@ wait_for_quorum = _wrap.awaited(_sync.wait_for_quorum)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child of all nodes; every id is "undefined"."""
 
-__all__ = [
-    "count_children",
-    "redistribute",
-    "restart_child",
-    "set_members",
-    "start_child",
-    "start_link",
-    "stop",
-    "terminate_child",
-    "wait_for_quorum",
-    "which_children",
-]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())

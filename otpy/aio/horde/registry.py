@@ -11,5 +11,4 @@ start_link = _wrap.on_node(_sync.start_link, links=True)
 stop = _wrap.awaited(_sync.stop)
 """Stop this node's part of a registry. The processes stay registered on the other nodes."""
 
-__all__ = ["start_link", "stop"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrappers.export(globals())
