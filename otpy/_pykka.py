@@ -187,7 +187,6 @@ class Inbox:
         return envelope
 
     def empty(self) -> bool:
-        """Return whether the mailbox is empty."""
         return not queue_length(self._proc)
 
     def take_future(self, envelope: Envelope[Any]) -> pykka.Future[Any]:
@@ -231,7 +230,6 @@ class ActorRecord:
 
     @property
     def reason(self) -> Any:
-        """The exit reason of the actor."""
         return NORMAL if self._reason is None else self._reason
 
     def begin(self) -> None:
@@ -286,7 +284,6 @@ class ActorRecord:
         return self.ended()
 
     def ended(self) -> Stop[Any] | None:
-        """Return a ``Stop`` if the actor has ended, else None."""
         return Stop(self.reason) if self.actor.actor_stopped.is_set() else None
 
     def stop(self) -> None:

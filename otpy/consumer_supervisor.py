@@ -212,7 +212,7 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
         self.received: dict[Ref, int] = {}  # the events of each subscription so far
         self.crashed: dict[Ref, list[int]] = {}  # positions that the producer has yet to learn
         self.sources: dict[Ref, tuple[Subscription, Options]] = {}
-        self.over: dict[Ref, int] = {}  # children that have ended since the last request
+        self.ended_jobs: dict[Ref, int] = {}  # since the last request for events
         dynamic = Dynamic(flags.max_restarts, flags.max_seconds)
         return Consumer(dynamic, subscribe_to=flags.subscribe_to)
 
@@ -220,13 +220,13 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
         self, kind: str, options: Options, from_: Subscription, state: Dynamic, /
     ) -> Any:
         self.sources[from_.ref] = (from_, options)
-        self.over[from_.ref] = self.received[from_.ref] = 0
+        self.ended_jobs[from_.ref] = self.received[from_.ref] = 0
         if from_.pid is not None:
             ask(from_, options.max_demand)
         return Manual()
 
     def handle_cancel(self, why: Any, from_: Subscription, state: Dynamic, /) -> Any:
-        del self.sources[from_.ref], self.over[from_.ref], self.received[from_.ref]
+        del self.sources[from_.ref], self.ended_jobs[from_.ref], self.received[from_.ref]
 
     def handle_events(self, events: list[Any], from_: Subscription, state: Dynamic, /) -> Any:
         function, args = self.template.start
@@ -279,10 +279,10 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
         if has_crashed:
             self.crashed.setdefault(ref, []).append(job.position)
         from_, options = self.sources[ref]
-        self.over[ref] += 1
-        if self.over[ref] >= options.max_demand - options.min_demand:
-            ask(from_, self.over[ref])
-            self.over[ref] = 0
+        self.ended_jobs[ref] += 1
+        if self.ended_jobs[ref] >= options.max_demand - options.min_demand:
+            ask(from_, self.ended_jobs[ref])
+            self.ended_jobs[ref] = 0
 
 
 class _GreenConsumerDriver(_ConsumerDriver, green=True):

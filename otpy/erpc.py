@@ -84,7 +84,6 @@ def run(token: Ref, fn: Callable[..., Any], args: tuple[Any, ...]) -> NoReturn:
 
 
 async def run_later(token: Ref, fn: Callable[..., Any], args: tuple[Any, ...]) -> NoReturn:
-    """``run`` for an async function."""
     try:
         value: Any = await fn(*args)
     except BaseException as error:  # noqa: BLE001 - the caller gets any exception
@@ -93,7 +92,6 @@ async def run_later(token: Ref, fn: Callable[..., Any], args: tuple[Any, ...]) -
 
 
 def _body_of(fn: Callable[..., Any]) -> Callable[..., Any]:
-    """Return ``run_later`` for an async function, else ``run``."""
     return run_later if is_coroutine_function(fn) else run
 
 
@@ -152,7 +150,6 @@ def _ask(
 
 
 def _outcome(request: RequestId[Any], message: Down | SpawnReply) -> Outcome:
-    """The outcome in the message that ended a request."""
     reason = message.what if isinstance(message, SpawnReply) else message.reason
     if is_tuple(reason) and len(reason) == 3 and same(reason[0], request.token):
         return reason[1], reason[2]

@@ -36,7 +36,6 @@ class BadRpc(DataClass, frozen=True):
 
 
 def _as_rpc(result: Outcome) -> Any:
-    """The value of an outcome, or a ``BadRpc``."""
     match result:
         case ("ok", value):
             return value

@@ -82,7 +82,6 @@ class _Present:
         return self._context if self._me.node.is_here(dest) else self.to_other_node()
 
     def to_other_node(self) -> str | None:
-        """Return the context as a ``traceparent``."""
         return _header_of(self._context)
 
 
@@ -134,13 +133,11 @@ class _OpenTelemetry:
     def call(
         self, me: Process, server: Any, request: Any
     ) -> AbstractContextManager[_Present] | None:
-        """Return a ``CLIENT`` span, or None outside of a trace."""
         return self._span(me, server, request, SpanKind.CLIENT) if get_current() else None
 
     def cast(
         self, me: Process, server: Any, request: Any
     ) -> AbstractContextManager[_Present] | None:
-        """Return a ``PRODUCER`` span, or None outside of a trace."""
         return self._span(me, server, request, SpanKind.PRODUCER) if get_current() else None
 
     def _span(
@@ -164,7 +161,6 @@ class _OpenTelemetry:
             span.end()
 
     def sending(self, me: Process) -> _Present | None:
-        """Return the present context, or None outside of a trace."""
         return _Present(me, get_current()) if _in_trace() else None
 
     def timed(self, me: Process) -> Context | None:
@@ -201,7 +197,6 @@ class _OpenTelemetry:
     # Spans for work that is saved now and runs later, such as a horde's tasks.
 
     def header(self) -> str | None:
-        """Return the present context as a ``traceparent``, or None outside of a trace."""
         return _header_of(get_current())
 
     def resume(self, name: str, header: str | None, is_link: bool) -> AbstractContextManager[None]:
@@ -216,7 +211,6 @@ class _OpenTelemetry:
         return _within(context, span)
 
     def note_error(self, error: BaseException) -> None:
-        """Record an error in the current span, and mark the span as failed."""
         _failed(otel.get_current_span(), error)
 
     # New processes.
@@ -238,7 +232,6 @@ class _OpenTelemetry:
             detach(token)
 
     def bound(self, fn: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a function that runs ``fn`` in the present context."""
         context = get_current()
         return _Carried(fn, context) if context else fn
 

@@ -220,7 +220,6 @@ class Flow:
 
 
 def parameters_of(code: CodeType) -> tuple[str, ...]:
-    """Return the names of all parameters of a function."""
     starred = (code.co_flags & STARRED).bit_count()
     return code.co_varnames[: code.co_argcount + code.co_kwonlyargcount + starred]
 

@@ -55,11 +55,9 @@ class Snapshots:
         return [one for one in self.latest.copy() if now - one.at <= age]
 
     def is_one_due(self, now: float, timeout: float | None) -> bool:
-        """Return whether a caller needs a new snapshot, and may take it."""
         return now >= self.paused_until and not self.recent(now, timeout)
 
     def take(self, node: Node) -> None:
-        """Take a snapshot of the node."""
         waiters = _waits(node)
         examined = len(node.procs) + sum(map(queue_length, waiters))
         steps = _towards_cycles(waiters)

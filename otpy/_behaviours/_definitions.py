@@ -82,7 +82,6 @@ def checked_callbacks(cls: Any) -> Checked:
 
 
 def _positional(function: object) -> tuple[str, ...]:
-    """Return the names of a function's positional parameters."""
     if type(function) is not FunctionType:
         return ()
     code = function.__code__
@@ -218,7 +217,7 @@ def misspelling(cls: type) -> str | None:
         return None
     for name, value in _own_attributes(cls):
         is_public = type(value) is classmethod and not name.startswith("_")
-        if is_public and _is_slip(name.replace("_", "").lower()):
+        if is_public and _is_misspelt(name.replace("_", "").lower()):
             return f"class {cls.__name__} has {name}, but a supervisor calls start_link; rename it"
     return None
 
@@ -228,7 +227,7 @@ def _own_attributes(cls: type) -> list[tuple[str, Any]]:
     return [x for base in cls.__mro__[:-1] if not is_of_otpy(base) for x in vars(base).items()]
 
 
-def _is_slip(letters: str) -> bool:
+def _is_misspelt(letters: str) -> bool:
     """Return whether these are the letters of ``start_link`` in any order, less one at most."""
     right = "startlink"
     slips = (right[:at] + right[at + 1 :] for at in range(len(right) + 1))

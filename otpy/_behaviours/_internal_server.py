@@ -77,16 +77,13 @@ class InternalServer(GenServer[S], NotesStop, kernel=True):
         return ()
 
     def handle_call(self, request: Any, from_: From, state: S, /) -> Any:
-        """Log and refuse an unknown call."""
         self._log("call", request)
         return refuse(from_, ("unknown_call", request))
 
     def handle_cast(self, request: Any, state: S, /) -> Any:
-        """Log and drop an unknown cast."""
         self._log("cast", request)
 
     def handle_info(self, message: Any, state: S, /) -> Any:
-        """Log and drop an unknown message."""
         self._log("message", message)
 
     def _log(self, kind: str, what: Any) -> None:

@@ -555,7 +555,6 @@ class BehaviourLoop:
 
     @property
     def stall_limit(self) -> float | None:
-        """The class option of this name."""
         limit: float | None = self.module._otpy_stall_limit
         return limit
 
@@ -603,7 +602,6 @@ class BehaviourLoop:
         proc.node.stalls.expect(self.stall_limit)
 
     def run_init(self) -> Any:
-        """Run ``init`` in the process itself."""
         self.begin_work()
         arg, self.arg = self.arg, None
         try:
@@ -731,7 +729,6 @@ class BehaviourLoop:
     # The end.
 
     def bad_return(self, result: Any, item: Any) -> NoReturn:
-        """End the process because a callback returned an invalid result."""
         self.stop(("bad_return_value", self.unless_hidden(result)), item)
 
     def unless_hidden(self, result: Any) -> Any:
@@ -740,7 +737,6 @@ class BehaviourLoop:
         return shown_result(result) if hides else result
 
     def crash(self, error: BaseException, item: Any) -> NoReturn:
-        """End the process because a callback raised ``error``."""
         if not self.proc.alive:
             raise ProcessExit(self.proc.reason)
         if self.proc.ending.reason is not None and is_cancelled(error):

@@ -177,7 +177,7 @@ class Doubt:
         self.is_outermost = not outer
         self.is_own_result = all(len(one.origins) == 1 for one in around)
         self.may_get_state = any(Outcome.REPLACES in one.all() for one in around)
-        self.with_helpers: dict[type, Rebinding] = {}  # by the type of the state
+        self.rebindings: dict[type, Rebinding] = {}  # with helpers followed, by type of state
 
     @classmethod
     def of(
@@ -210,9 +210,9 @@ class Doubt:
             return
         if replaces(result, self.slot.field):
             return
-        if (rebinding := self.with_helpers.get(type_of(state))) is None:
+        if (rebinding := self.rebindings.get(type_of(state))) is None:
             rebinding = Rebinding(self.first.cls, self.first.function, self.slot, (server, state))
-            self.with_helpers[type_of(state)] = rebinding
+            self.rebindings[type_of(state)] = rebinding
         if lost := rebinding.lost_in(state, result, self.is_own_result):
             raise TypeError(rebinding.complaint(self.title, lost, state))
 

@@ -79,7 +79,6 @@ class RequestIds:
         self.by_ref, self.cursor = state[1]["by_ref"], None  # a cursor suits only one mailbox
 
     def add(self, request: RequestId[Any], label: Any) -> None:
-        """Add a request. Raises ``BadArgument`` if it is in the collection already."""
         if request.ref in self.by_ref:
             raise BadArgument(f"reqids_add({shown(request)}): it is in the collection already")
         self.by_ref[request.ref] = (request, label)
@@ -116,7 +115,6 @@ def reqids_to_list(reqids: RequestIds) -> list[tuple[RequestId[Any], Any]]:
 
 
 def checked(reqids: object) -> RequestIds:
-    """Return the collection; raise ``BadArgument`` if ``reqids`` is not one."""
     if not isinstance(reqids, RequestIds):
         raise BadArgument(f"{shown(reqids)} is no collection of requests; expected reqids_new()")
     return reqids
@@ -150,7 +148,6 @@ class PendingResponse:
         return not self.entries
 
     def is_answer(self, message: Any) -> bool:
-        """Return whether ``message`` answers one of the requests."""
         return isinstance(message, self.kinds) and message.ref in self.entries  # type: ignore[attr-defined]  # each kind has one
 
     def find(self, me: Process) -> Any:

@@ -139,7 +139,6 @@ class Loop(BehaviourLoop):
         return allowance_of(self, stall_time(every) if ticker and ticker.is_running else STALL_TIME)
 
     def begin_ticks(self) -> None:
-        """Begin to call ``handle_tick``, if the class has ``every=``."""
         if self.module._otpy_every is not None and self.ticker is None:
             self.ticker = Ticker(self.proc, lease_for(self))
 
@@ -157,12 +156,10 @@ class Loop(BehaviourLoop):
         self.next_tick(ticker)
 
     def next_tick(self, ticker: Ticker) -> None:
-        """Set the timer for the next tick."""
         ticker.arm(self.module._otpy_every)
 
     @handles_message
     def handle(self, item: Any) -> Any:
-        """Handle one item of the mailbox."""
         self.last_kind = kind = type_of(item)
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
@@ -204,7 +201,6 @@ class Loop(BehaviourLoop):
         return self._run(self.module.handle_info, message, item)
 
     def _traced(self, item: TracedCall | TracedCast | Timed) -> Any:
-        """Handle an item that belongs to a trace."""
         if isinstance(item, TracedCall):
             work = partial(self._call, item)
         elif isinstance(item, TracedCast):

@@ -17,7 +17,7 @@ STACK_INTERVAL = 0.1
 ADVICE = "If it needs longer, pass a larger timeout= to the call"
 
 
-class StackLooks:
+class StackReads:
     """The time at which the node last read a server's stack for a timeout hint.
 
     The reads are rate-limited, because thousands of calls may time out together.
@@ -55,10 +55,10 @@ def _activity(server: Process, caller: Pid, tag: int) -> str:
 
 def _place(server: Process) -> str:
     """Return the callback and the line that a server runs, if they are known."""
-    looks, now = server.node.own(StackLooks), server.node.clock.now()
-    if now - looks.latest < STACK_INTERVAL:
+    reads, now = server.node.own(StackReads), server.node.clock.now()
+    if now - reads.latest < STACK_INTERVAL:
         return ""
-    looks.latest = now
+    reads.latest = now
     frames, kind = frames_now(server), class_of(server)
     callback = callback_of(frames, kind if isinstance(kind, type) else None, None)
     if callback is None:

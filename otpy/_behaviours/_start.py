@@ -275,7 +275,6 @@ def check_not_async(module: object, instead: str) -> None:
 def entered_server(
     me: Process, module: "type[GenServer[Any]]", state: Any, name: Any, timeout: float | None
 ) -> Loop:
-    """Return the GenServer loop that ``me`` enters, with its state."""
     from otpy.gen_server import GenServer
 
     given: object = module

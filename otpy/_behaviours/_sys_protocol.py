@@ -84,18 +84,15 @@ class Debug:
 
     @property
     def idle(self) -> bool:
-        """True if all debugging is off."""
         quiet = self.counts is None and self.log is None and self.file is None
         return quiet and not self.trace and not self.functions
 
     def saw(self, item: Any) -> None:
-        """Count and show a message that was received."""
         if self.counts is not None:
             self.counts["messages_in"] += 1
         self._event(("in", _shape(item)))
 
     def answered(self, from_: From, reply: Any) -> None:
-        """Count and show a reply."""
         if self.counts is not None:
             self.counts["messages_out"] += 1
         self._event(("out", reply, from_.pid))
@@ -112,7 +109,6 @@ class Debug:
             self._hand(installed, event)
 
     def line(self, event: tuple[Any, ...]) -> str:
-        """Return an event as a line of output."""
         return redacted(up_to_nested_secret(f"*DBG* {self.who} {event!r}"))
 
     def _print(self, event: tuple[Any, ...]) -> None:
@@ -218,7 +214,6 @@ def _shape(item: Any) -> Any:
 
 
 def handle(loop: "BehaviourLoop", item: System) -> None:
-    """Answer a system message."""
     proc = loop.proc
     if item.kind == LEAVE:
         raise ProcessExit(item.request)
@@ -281,7 +276,6 @@ def _debugged(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any
 
 
 def status(loop: "BehaviourLoop") -> dict[str, Any]:
-    """Return the result of ``sys.get_status``."""
     shown = formatted(loop, "normal", {"log": logged(loop)})
     return {
         "pid": loop.proc.pid,

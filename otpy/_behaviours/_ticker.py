@@ -66,7 +66,6 @@ def stall_time(interval: float) -> float:
 
 
 def checked_interval(cls: type, every: Any) -> float:
-    """Return the option in seconds. Raises ``BadArgument``."""
     seconds = in_seconds(every)
     if not is_seconds(seconds) or seconds in (0, INFINITE):
         raise BadArgument(
@@ -76,7 +75,6 @@ def checked_interval(cls: type, every: Any) -> float:
 
 
 def missing_interval(cls: type) -> str:
-    """Return the text for a class that has ``handle_tick``, but no ``every=``."""
     return (
         f"handle_tick of {cls.__name__} is never called, because the class has no interval; write "
         f"class {cls.__name__}(..., every=60) for a tick each minute, or every=None for no ticks"
@@ -84,7 +82,6 @@ def missing_interval(cls: type) -> str:
 
 
 def missing_tick(cls: type) -> str:
-    """Return the text for a class that has ``every=``, but no ``handle_tick``."""
     return f"{cls.__qualname__} has every=, but no handle_tick(self, state)"
 
 

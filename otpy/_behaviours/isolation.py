@@ -89,7 +89,6 @@ def unmarked(fn: Any) -> Any:
 
 
 def check_max_memory(max_memory: Any, what: str = "") -> None:
-    """Raise ``BadArgument`` unless the value is None or a plausible number of bytes."""
     if max_memory is not None and not is_whole(max_memory, MIN_MEMORY):
         raise BadArgument(
             f"{what}max_memory={shown(max_memory)}; expected a whole number of bytes, such as "
@@ -173,7 +172,6 @@ def pinned(folder: str) -> str:
 
 
 def pinned_file(file: str) -> str:
-    """Return the path of a file in its ``pinned`` folder."""
     return os.path.join(pinned(os.path.dirname(file)), os.path.basename(file))
 
 

@@ -1,14 +1,5 @@
 """Results that the callbacks of a GenServer return.
 
-| Elixir                          | here                               |
-|---------------------------------|------------------------------------|
-| ``{:ok, s}``                    | ``Ok(s)``                          |
-| ``:ignore``                     | ``IGNORE``                         |
-| ``{:reply, r, s}``              | ``Reply(r, s)``                    |
-| ``{:noreply, s}``               | ``NoReply(s)``                     |
-| ``{:stop, why, s}``             | ``Stop(why, s)``                   |
-| ``{:stop, why, r, s}``          | ``Stop(why, s, reply=r)``          |
-
 A state that is left out stays unchanged. ``timeout`` is seconds or a ``timedelta``.
 """
 

@@ -26,7 +26,6 @@ class AsyncStream:
         return self
 
     async def __anext__(self) -> Done[Any] | Exited:
-        """Return the next result."""
         persistent_process(self._node)
         result = await run_sync(next, self._stream, None)
         if result is None:

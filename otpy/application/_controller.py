@@ -44,13 +44,11 @@ SHUTTING_DOWN: Answer = (False, "shutting_down")
 
 
 def report_started(name: str, node: str) -> None:
-    """Log that an application has started."""
     report = {"label": "application_started", "application": name, "started_at": node}
     LOG.info("Application %s started at %s", name, node, extra=with_report(report))
 
 
 def report_exited(name: str, reason: Any, kind: str) -> None:
-    """Log that an application has ended or failed to start."""
     report = {
         "label": "application_exited",
         "application": name,

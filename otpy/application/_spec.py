@@ -109,7 +109,6 @@ KEYS = tuple(part.name for part in fields(ApplicationSpec))
 
 
 def is_sequence(value: object) -> TypeGuard[Sequence[Any]]:
-    """Return whether ``value`` is a list or a tuple."""
     return isinstance(value, (list, tuple))
 
 
@@ -131,7 +130,6 @@ def checked(spec: ApplicationSpec) -> ApplicationSpec:
 
 
 def check_name(name: object) -> str:
-    """Return ``name`` if it can name an application; else raise ``BadArgument``."""
     if not isinstance(name, str) or not name:
         raise BadArgument(f"application: {shown(name)}; application name must be a str")
     return name
@@ -388,7 +386,6 @@ class Tables:
         return list(found)
 
     def put(self, config: dict[str, dict[str, Any]], persistent: bool) -> None:
-        """Set values of several applications."""
         with self.lock:
             for name, values in config.items():
                 # A new dict, because other threads may be iterating over the old one.
@@ -397,7 +394,6 @@ class Tables:
                     self.persistent[name] = {**self.persistent.get(name, {}), **values}
 
     def delete(self, name: str, key: str, persistent: bool) -> None:
-        """Delete a value."""
         tables = [self.env, self.persistent] if persistent else [self.env]
         with self.lock:
             for table in tables:

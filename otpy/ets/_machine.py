@@ -69,7 +69,6 @@ class Walk:
         return begin, bisect_right(self.hashes, hash(key), begin)
 
     def after(self, key: Key) -> int:
-        """Return the index of the first key after this one."""
         begin, end = self._place(key)
         equal_hashes = self.keys[begin:end]
         return begin + equal_hashes.index(key) + 1 if key in equal_hashes else end
@@ -117,12 +116,10 @@ class Rows:
         return key if type(key) in PLAIN else exact(key)
 
     def get(self, key: Key) -> list[Row]:
-        """Return the rows of a key."""
         row = self.rows.get(key)
         return [] if row is None else [row]
 
     def put(self, key: Key, row: Row) -> Any:
-        """Insert a row."""
         old = self.rows.get(key)
         if old is None and self._walk is not None:
             self._note((key,))
@@ -160,12 +157,10 @@ class Rows:
         return True
 
     def remove(self, key: Key) -> list[Row]:
-        """Remove and return the rows of a key."""
         row = self.rows.pop(key, None)
         return [] if row is None else [row]
 
     def remove_equal(self, key: Key, row: Row) -> list[Row]:
-        """Remove and return the rows that are equal to ``row``."""
         found = self.rows.get(key)
         return self.remove(key) if found is not None and same(found, row) else []
 
@@ -178,16 +173,13 @@ class Rows:
         return [key for key, row in going if not self.remove_exactly(key, row)]
 
     def clear(self) -> Any:
-        """Remove all rows."""
         old, self.rows, self._walk = self.rows, {}, None
         return old
 
     def size(self) -> int:
-        """Return the number of rows."""
         return len(self.rows)
 
     def all(self) -> list[Row]:
-        """Return all rows."""
         return list(self.rows.values())
 
     def slot(self, index: int) -> list[Row]:
@@ -220,7 +212,6 @@ class Rows:
     # The order of the keys. Keys are given and returned as users know them; None is the end.
 
     def first(self) -> Any:
-        """Return the first key."""
         walk = self._take_walk()
         if len(walk.keys) > 2 * len(self.rows) + MAX_STALE_KEYS:
             walk.tidy(self.rows)
@@ -232,7 +223,6 @@ class Rows:
         return given(key)
 
     def next(self, key: Any) -> Any:
-        """Return the key after ``key``."""
         form = self.form(key)
         walk = self._take_walk()
         index = self._present(walk, walk.after(form))
@@ -475,7 +465,6 @@ class RowIndex:
         self._rows: dict[int | None, list[Row]] = {}  # by fingerprint
 
     def has(self, held: list[Row], row: Row) -> bool:
-        """Return whether the list has a row that is equal to this one."""
         found = _fingerprint(row) if len(held) >= MIN_INDEXED_ROWS else None
         if found is not None:
             for one in held[self._count :]:

@@ -251,7 +251,6 @@ def writable(table: Any, what: str) -> Table:
 
 
 def gone(table: Table, what: str) -> NoTable:
-    """Return the error for a table that does not exist any more."""
     return NoTable(f"ets.{what}: {end_of(table)}")
 
 
@@ -263,7 +262,6 @@ def end_of(table: Table) -> str:
 
 
 def refused(table: Table, what: str) -> BadArgument:
-    """Return the error for a process that may not do something with a table."""
     access = "private" if table.hidden else "protected"
     return BadArgument(
         f"ets.{what}: the table {shown(table.name)} is {access}; expected a call by its owner, "
@@ -309,7 +307,6 @@ def _list_named_tables(node: Node, own: bool) -> Iterator[dict[str, Any]]:
 
 
 def _tables_of(owners: Owners, proc: Process) -> list[dict[str, Any]]:
-    """Return the tables of a process."""
     found = map(info_of, list(owners.tables.get(proc.pid, ()))[:MAX_TABLES])
     return [
         {

@@ -78,7 +78,7 @@ class ConsumingLoop(Loop):
         raise NotImplementedError
 
     def last_signals(self) -> list[Signal]:
-        """Tell each producer how many of its events this stage has finished and begun."""
+        """Notify each producer of how many of its events this stage has finished and begun."""
         return [
             Message(self.proc.pid, one.subscription.pid, self._last_progress(one))
             for one in list(self.upstreams.values())
@@ -105,7 +105,6 @@ class ConsumingLoop(Loop):
             self.proc.put(MORE)
 
     def _subscribe(self, request: SubscribeTo) -> Upstream:
-        """Monitor a producer and send it a subscription."""
         producer = located(self.proc, request.producer)
         ref = process.monitor(request.producer if producer is None else producer)
         upstream = Upstream(Subscription(producer, ref), request, self._now())

@@ -104,7 +104,6 @@ class StageLoop(DrainingLoop):
 
     @handles_message
     def handle(self, item: Any) -> Any:
-        """Handle one item of the mailbox."""
         kind = type_of(item)
         own = HANDLERS.get(kind)
         if own is not None and kind is not Down and not (self.special or self.flushing):

@@ -27,7 +27,6 @@ def subscriptions(given: object) -> list[tuple[Any, Options]]:
 
 
 def checked_options(given: Any) -> Options:
-    """Return the checked options of a subscription. Raises ``BadArgument``."""
     if isinstance(given, Options):
         return given
     options = {key: value for key, value in given.items() if key in Options.__struct_fields__}

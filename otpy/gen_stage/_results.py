@@ -147,7 +147,6 @@ class ProducerConsumer(Ok[S], Generic[S]):
 
 
 def check_demand(mode: object) -> None:
-    """Raise ``BadArgument`` unless ``mode`` is "forward" or "accumulate"."""
     if mode not in ("forward", "accumulate"):
         raise BadArgument(f"demand={shown(mode)}; expected 'forward' or 'accumulate'")
 

@@ -138,7 +138,6 @@ class StatemLoop(BehaviourLoop):
         return reason
 
     def enter(self, ok: types.Ok[Any, Any]) -> Any:
-        """Begin with the state, data and actions of ``ok``."""
         accepts = partial(_accepts, self.is_async)  # a method would form a cycle with the engine
         self.engine = Statem(ok.state, ok.data, type_of(self.module), accepts)
         self.answer_starter(True, self.proc.pid)

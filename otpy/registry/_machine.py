@@ -106,7 +106,6 @@ class UniqueEntries:
         return more
 
     def has(self, pid: Pid) -> bool:
-        """Return whether ``pid`` has a key here."""
         return pid in self.owned
 
     def lookup(self, key: Any, alive: Container[Pid]) -> list[Entry]:
@@ -130,7 +129,6 @@ class UniqueEntries:
                 yield given(kept), entry[0], entry[1]
 
     def size(self) -> int:
-        """Return the number of entries."""
         return len(self.table)
 
 
@@ -153,7 +151,6 @@ class DuplicateEntries:
         return None
 
     def add(self, key: Any, pid: Pid, value: Any, alive: Container[Pid]) -> Pid | None:
-        """Add an entry."""
         plain = type(key) in PLAIN
         kept = key if plain else exact(key)
         number = next(self._next)
@@ -211,7 +208,6 @@ class DuplicateEntries:
         return False
 
     def has(self, pid: Pid) -> bool:
-        """Return whether ``pid`` has an entry here."""
         return pid in self.owned
 
     def lookup(self, key: Any, alive: Container[Pid]) -> list[Entry]:
@@ -247,7 +243,6 @@ class DuplicateEntries:
                     yield key, pid, value
 
     def size(self) -> int:
-        """Return the number of entries."""
         return self._size
 
 

@@ -203,7 +203,6 @@ def options(
 
 
 def spec_of(checked: dict[str, Any]) -> ChildSpec:
-    """Return the specification of a registry as a child."""
     return ChildSpec(checked["name"], (Registry.start_link, (checked,)), type="supervisor")
 
 

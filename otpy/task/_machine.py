@@ -27,12 +27,10 @@ class StreamWindow:
 
     @property
     def wants_input(self) -> bool:
-        """True if another input may be taken."""
         return not self.ended and len(self._inputs) < self._room
 
     @property
     def over(self) -> bool:
-        """True if there are no more inputs and all results have been returned."""
         return self.ended and not self._inputs and not self._results
 
     def take(self, value: Any) -> int:
@@ -43,11 +41,9 @@ class StreamWindow:
         return position
 
     def input_of(self, position: int) -> Any:
-        """Return an input in progress."""
         return self._inputs[position]
 
     def finish(self, position: int, result: Any) -> None:
-        """Record the result of an input."""
         del self._inputs[position]
         self._results[position] = result
         if not self._ordered:
@@ -55,7 +51,6 @@ class StreamWindow:
 
     @property
     def has_result(self) -> bool:
-        """True if ``give`` has a result now."""
         return bool(self._came) if not self._ordered else self._given in self._results
 
     def give(self) -> Any:

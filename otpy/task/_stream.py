@@ -366,7 +366,6 @@ class Stream(ClosingIterator, Generic[A, T]):
                 node.kernel.post(None, lambda: proc.put(Cast(CLOSE)))
 
     def __next__(self) -> Done[T] | Exited:
-        """Wait for the next result and return it."""
         called = self._options.called
         if running_loop() is not None and not may_wait():
             raise WouldBlockLoop(

@@ -123,12 +123,10 @@ def _pause(seconds: float) -> None:
 
 
 def title(loop: BehaviourLoop) -> str:
-    """Return the class of a server, and its name or pid."""
     return f"{class_name(loop.module._otpy_callback_class())} {called(loop.proc)}"
 
 
 def casts_to(loop: BehaviourLoop, count: int) -> str:
-    """Return the text for casts that a server will not handle."""
     return f"{count} cast{'' if count == 1 else 's'} to {title(loop)}"
 
 

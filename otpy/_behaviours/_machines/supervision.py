@@ -118,7 +118,6 @@ class Child(msgspec.Struct, eq=False):
         return Pause(self, self.paused_until)
 
     def is_due(self, now: float) -> bool:
-        """Return whether the child is in a pause that is over."""
         return self.paused_until is not None and now >= self.paused_until
 
 
@@ -168,7 +167,6 @@ class Restarts(msgspec.Struct):
     recent: deque[float] = msgspec.field(default_factory=deque[float])
 
     def add(self, child: Child) -> None:
-        """Add a child at the end."""
         self.children[child.key] = child
 
     def started(self, child: Child, pid: Pid | None) -> None:
@@ -261,7 +259,6 @@ class Restarts(msgspec.Struct):
         return [*map(StartChild, ready), *map(Wait, children[len(ready) :])]
 
     def admit(self, now: float) -> bool:
-        """Count a restart; return False if there were too many in the period."""
         return admit(self.recent, self.max_restarts, self.max_seconds, now)
 
     def _gone(self, child: Child) -> None:

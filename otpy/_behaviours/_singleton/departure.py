@@ -52,7 +52,6 @@ class Departures:
         raise NotHandled(("nodedown", dest.node))
 
     def end(self, ticket: object) -> None:
-        """Remove a request that was answered or has failed."""
         self.under_way.pop(ticket, None)
 
     def has_left(self, pid: Pid) -> bool:

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.supervisor")
 PAUSES = Doubling(0.01, 1.0)  # seconds between repeated tries to get a free name
-GIVE_WAY_TIME = 1.0  # seconds for which a node without its database leaves a free name to others
+YIELD_TIME = 1.0  # seconds for which a node without its database leaves a free name to others
 MUST_START = "$must_start"  # a key in the dictionary of a supervisor that needs this child
 
 
@@ -180,7 +180,7 @@ def begin(loop: "BehaviourLoop") -> Any:
     if standby.refusal is not None or standby.must_decline:
         return _begun(loop, standby, False)
     if standby.leases_ticks and standby.allowed and _has_given_up(loop, key):
-        _try_later(loop, NameFree(standby.ref, key, None), GIVE_WAY_TIME)
+        _try_later(loop, NameFree(standby.ref, key, None), YIELD_TIME)
         return _begun(loop, standby, False)
     if is_task(loop.proc) and getattr(service, "waits", True):
         return _begin_async(loop, loop.proc, standby)
@@ -278,7 +278,7 @@ def _free(loop: "BehaviourLoop", standby: Standby, free: NameFree) -> Any:
     now = node.clock.now()
     pause = node.own(Claims).takeover_pause if is_shutdown(free.reason) else 0.0
     if standby.leases_ticks and lacks_database(node):
-        pause += GIVE_WAY_TIME
+        pause += YIELD_TIME
     if standby.pause(free, pause):
         _try_later(loop, free, pause)
         return None

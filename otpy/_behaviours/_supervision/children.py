@@ -578,13 +578,11 @@ def accepted(answer: tuple[bool, Any]) -> Any:
 
 
 def start_result(value: tuple[Any, Any]) -> Any:
-    """Return the pid of a started child, or ``(pid, info)`` if there is info."""
     pid, info = value
     return pid if info is None else (pid, info)
 
 
 def child_info(child: Child) -> ChildInfo:
-    """Return a child's row of ``which_children``."""
     spec = child.spec
     pid: Any = "restarting" if child.restarting else child.pid
     return ChildInfo(child.id, pid, spec.type, spec.code, _holder(child.pid))

@@ -189,7 +189,6 @@ class Statem:
         return self._take(KeepStateAndData(actions), now, entering=True, starting=True)
 
     def event(self, event: Event) -> list[Effect]:
-        """Handle the event of a message."""
         self.current = event
         self._begin()
         return [Invoke(event)]
@@ -203,7 +202,6 @@ class Statem:
         return Event(type_, timer.content)
 
     def returned(self, result: Any, now: float) -> list[Effect]:
-        """Apply the result of the callback."""
         return self._take(result, now, entering=False, starting=False)
 
     def timeouts(self) -> list[tuple[TimeoutType, Any]]:

@@ -1,32 +1,5 @@
 """The events of a state machine, and the results and actions that its callbacks return.
 
-| Erlang                                   | here                                          |
-|------------------------------------------|-----------------------------------------------|
-| ``{call, From}``                         | ``Call(from_)``                               |
-| ``cast``, ``info``, ``internal``         | ``Cast()``, ``Info()``, ``Internal()``        |
-| ``enter``, content ``OldState``          | ``Enter(old_state)``, content ``old_state``   |
-| ``state_timeout``                        | ``StateTimeout()``                            |
-| ``timeout``                              | ``EventTimeout()``                            |
-| ``{timeout, Name}``                      | ``NamedTimeout(name)``                        |
-| ``{next_state, S, D, Actions}``          | ``NextState(s, d, actions)``                  |
-| ``{keep_state, D, Actions}``             | ``KeepState(d, actions)``                     |
-| ``{keep_state_and_data, Actions}``       | ``KeepStateAndData(actions)``                 |
-| ``{repeat_state, D, Actions}``           | ``RepeatState(d, actions)``                   |
-| ``{repeat_state_and_data, Actions}``     | ``RepeatStateAndData(actions)``               |
-| ``{stop, Reason, D}``                    | ``Stop(reason, d)``                           |
-| ``{stop_and_reply, Reason, Replies, D}`` | ``StopAndReply(reason, replies, d)``          |
-| ``{reply, From, Value}``                 | ``Reply(from_, value)``                       |
-| ``postpone``, ``{postpone, false}``      | ``Postpone()``, ``Postpone(False)``           |
-| ``{next_event, Type, Content}``          | ``NextEvent(type, content)``                  |
-| ``{state_timeout, Time, Content}``       | ``SetStateTimeout(seconds, content)``         |
-| ``{timeout, Time, Content}``             | ``SetEventTimeout(seconds, content)``         |
-| ``{{timeout, Name}, Time, Content}``     | ``SetTimeout(name, seconds, content)``        |
-| ``{..., Time, Content, {abs, true}}``    | the same three with ``abs=True``              |
-| ``{state_timeout, cancel}``              | ``CancelStateTimeout()``; likewise the others |
-| ``{state_timeout, update, Content}``     | ``UpdateStateTimeout(content)``; likewise     |
-| ``hibernate``                            | ``Hibernate()``                               |
-| ``{push_callback_module, M}``            | ``PushCallbackModule(m)``; change and pop too |
-
 ``actions`` is one action or a list of them. Data that is left out is unchanged. Times are in
 seconds; None means never, and cancels the timeout. With ``abs=True``, the time is an instant of
 the node's clock, as returned by ``process.monotonic_time()``. An instant that has passed is due at
