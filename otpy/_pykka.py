@@ -65,8 +65,7 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
     | an exit from another link | ends without ``on_stop``, unless it traps exits |
     | a request of ``sys`` | answers as a ``GenServer`` does |
 
-    ``ProcessExit`` ends only this actor, whereas Pykka would stop all actors. Give
-    ``process.receive`` a type in the actor's code, or it may take one of Pykka's messages.
+    Give ``process.receive`` a type in the actor's code, or it may take one of Pykka's messages.
 
     **Starting.** If ``__init__`` raises, the supervisor's start raises ``StartError``, and a
     restart is tried again. Pykka calls neither ``on_stop`` nor ``on_failure`` if ``__init__`` or

@@ -372,9 +372,7 @@ def start_child(supervisor: Dest, child: Any) -> Any:
 
         pid = dynamic_supervisor.start_child("jobs", (Upload, "report.pdf"))
 
-    ``child`` is a server's class, a pair of a class and the argument for its ``init``, or a
-    ``ChildSpec``. The result is None if no process was started, as when ``init`` returns
-    ``IGNORE``. If the child's start function returns ``(pid, info)``, the result is that pair.
+    ``child`` and the result are as in ``supervisor.start_child``.
 
     Raises ``StartError`` if the start fails, or its subclass ``AlreadyStarted`` if the child's name
     is taken. Raises ``ChildError("max_children")`` if the supervisor is full, and ``BadChildSpec``

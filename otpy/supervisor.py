@@ -17,12 +17,12 @@ when it is restarted, and its first start fails with "already_started".
   keeps its pid when it takes over.
 - A call to a standby's pid fails with ``("standby", holder)``. Casts and other messages are kept,
   and are handled after ``init``.
-- A "transient" standby ends when the holder ends with "normal".
+- A "transient" standby ends when the holder ends with "normal". No standby takes over while its own
+  tree drains or stops.
 - A "temporary" child is never a standby. Its start fails with "already_started", and it is not
   restarted if it loses the name.
 - Any other child restarts as a standby when it loses the name, even during its start. That restart
   does not count towards ``max_restarts``, and does not affect the child's siblings.
-- A standby does not take over while its tree drains or stops.
 """
 
 import threading
@@ -519,9 +519,8 @@ def start_link(
 ) -> Pid:
     """Start a supervisor and its children, and return the supervisor's pid.
 
-    The supervisor starts the children in order, restarts them when they fail, and stops them in
-    reverse order. It is linked to the caller. A child is a server's class, a pair of a class and
-    the argument for its ``init``, or a ``ChildSpec``, as in
+    The supervisor is linked to the caller. A child is a server's class, a pair of a class and the
+    argument for its ``init``, or a ``ChildSpec``, as in
     ``supervisor.start_link([Stock, (Counter, 5)])``.
 
     **The supervisor stops when its caller ends,** even if the caller is a plain thread or asyncio

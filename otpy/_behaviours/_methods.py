@@ -278,8 +278,7 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
 
     ``Auction.bid(5)`` does not run the method. It builds a ``Request``, which you can pass to any
     function that calls or casts. A cast discards the reply. Instead of a plain reply, the method
-    can return ``Reply`` to replace the state, ``NoReply`` to answer later, or ``Stop`` to end the
-    server.
+    can return ``Reply``, ``NoReply`` or ``Stop``.
 
     A line that throws the request away raises ``TypeError``. otpy also refuses a method that
     assigns to the state's parameter and returns no new state, or that builds a ``Reply`` without

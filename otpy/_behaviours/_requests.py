@@ -43,10 +43,10 @@ KINDS = (Response,)
 class Request(Generic[R]):
     """The type of a request, with the type of its reply, as in ``Request[int]``.
 
-    A method with ``gen_server.request`` builds such values for you. If you write ``handle_call``
-    instead, derive your own classes from this one. For example, with ``class Get(Request[int])``,
-    type checkers know that ``gen_server.call(pid, Get())`` returns an int. A class with fields must
-    be a dataclass or a msgspec ``Struct`` to reach other nodes.
+    ``gen_server.request`` builds such values for you. If you write ``handle_call`` instead, derive
+    your own classes from this one. For example, with ``class Get(Request[int])``, type checkers
+    know that ``gen_server.call(pid, Get())`` returns an int. A class with fields must be a
+    dataclass or a msgspec ``Struct`` to reach other nodes.
     """
 
     __slots__ = ()

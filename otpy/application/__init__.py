@@ -33,9 +33,6 @@ otpy find it by name among the entry points of the group "otpy.applications".
 If the shop depends on another application, add ``applications = ["stock"]``. otpy then starts the
 stock before the shop, and stops it after the shop.
 
-You can also name the class, as in ``otpy run shop:Shop``. The settings in ``pyproject.toml`` still
-apply then, unless you add ``--pyproject false``.
-
 ## Starting and stopping
 
 To start the shop and its dependencies from your own code, call
@@ -155,9 +152,8 @@ def start(app: str, type: Type = "temporary") -> None:
     ("not_running", dependency), ("already_started", name), ("no such application", name),
     ``(why, (cls, "start", (type, args)))`` or ("bad_return", ...). ``Application.start/2``.
 
-    If the node stops for this reason, ``Node.wait`` returns ``("application_terminated", name,
-    why)`` or ``("application_start_failure", name, why)``. Callbacks may start and stop other
-    applications.
+    If the node stops for this reason, ``Node.wait`` returns
+    ``("application_terminated", name, why)`` or ``("application_start_failure", name, why)``.
     """
     _check_type(type)
     current_for_blocking("application.start")
@@ -245,9 +241,9 @@ def stop(app: str, timeout: Seconds | None = None) -> None:
     """Stop an application; return when it has ended. ``Application.stop/1``.
 
     It calls ``prep_stop``, sends "shutdown" to the top process and waits for its end, and calls
-    ``stop``. Then it kills every process whose ``ancestors`` lead back to the application within
-    nine generations. If a callback raises, the error is logged and the stop goes on. Both callbacks
-    also run if the top process ends by itself.
+    ``stop``. Then it kills the other processes that the application has started, down to nine
+    generations. If a callback raises, the error is logged and the stop goes on. Both callbacks also
+    run if the top process ends by itself.
 
     After ``timeout`` seconds, if given, whatever is left is killed, in any step. Raises
     ``ApplicationError(("not_started", name))``.

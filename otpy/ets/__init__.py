@@ -15,8 +15,7 @@ A table has no such bottleneck, so use tables for caches, rate limits and settin
     assert ets.match_object("stock", lambda row: row[1] == 0) == [("milk", 0)]
 
 A row is a tuple, one element of which is the row's key, by default the first. A named tuple works
-too, and keeps its class. ``ets.lookup`` returns a list, because some kinds of table allow several
-rows for a key.
+too. ``ets.lookup`` returns a list, because some kinds of table allow several rows for a key.
 
 A table lives in the memory of one node, so if you run four web workers, each has its own.
 
@@ -56,7 +55,7 @@ A search sees a snapshot of the table, so other processes may write meanwhile.
 ## Rules for all functions
 
 No function of this module waits, so you can call them in any kind of process, and coroutines call
-them without ``await``. A read takes no lock.
+them without ``await``.
 
 - ``table`` is a table's name, or the object that ``ets.new`` returned. If there is no such table,
   you get ``NoTable``.
@@ -64,8 +63,6 @@ them without ``await``. A read takes no lock.
 - Keys must be hashable, and 1, 1.0 and True are three different keys. The keys of an ordered table
   must also be comparable with each other, and there 1 and 1.0 are the same key.
 - A write that the table's ``access`` forbids raises ``BadArgument``.
-
-A text such as ``ets:lookup/2`` in this module names the function's counterpart in Erlang.
 """
 
 from collections.abc import Callable, Sequence
@@ -121,8 +118,7 @@ def new(
 
     ``type`` says how many rows a key can have:
 
-    - "set": one row for each key.
-    - "ordered_set": one row for each key, and the rows are sorted by key.
+    - "set" and "ordered_set": one row for each key. The latter keeps the rows sorted by key.
     - "bag": several different rows for each key.
     - "duplicate_bag": several rows for each key, even equal rows.
 
@@ -328,8 +324,7 @@ def take(table: AnyTable, key: Any) -> list[Row]:
 def delete(table: AnyTable, key: Any = UNSET) -> None:
     """Delete the rows that have ``key``, or **the whole table** if you give no key.
 
-    Only the table's owner may do either, unless the table is public. A key that has no rows is
-    ignored. In Erlang, this is ``ets:delete/1,2``.
+    A key that has no rows is ignored. In Erlang, this is ``ets:delete/1,2``.
     """
     if key is not UNSET:
         take(table, key)
@@ -555,9 +550,8 @@ def match_object(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list
     ``guards`` are further functions, which get the row's elements as their arguments and must
     return true. If one of your functions raises, the exception reaches the caller.
 
-    If the pattern has a constant key, otpy reads only the rows of that key. In an ordered table
-    whose keys are tuples, you can also fix just the first elements of the key, and otpy reads only
-    that range.
+    If the pattern has a constant key, otpy reads only the rows of that key. The same holds for the
+    first elements of a tuple that is the key of an ordered table.
     """
     clause = _clause("match_object", pattern, guards)
     found = readable(table, "match_object")
@@ -718,8 +712,7 @@ def foldr[T](fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -
 def slot(table: AnyTable, index: int) -> list[Row] | None:
     """Return the rows of the key at ``index``, or None just after the last: ``ets:slot/2``.
 
-    It is meant for debugging, and takes time in proportion to ``index`` unless the table is
-    ordered. Raises ``BadArgument`` for any other index.
+    It is meant for debugging. Raises ``BadArgument`` for any other index.
     """
     found = readable(table, "slot")
     with found.lock:

@@ -17,10 +17,8 @@ which you set with ``Producer(state, dispatcher=...)``, decides which consumer g
 - With ``PartitionDispatcher(partitions, hash)``, it goes to the consumer of its partition, so
   related events stay in order.
 
-Consumers may run on other nodes. By default, a consumer ends when its producer does. That is not
-what you want if the producer has a ``Global`` name and can move to another node, so subscribe with
-``{"cancel": "resubscribe"}`` in that case. The consumers then wait for the producer, and follow it
-when it moves.
+Consumers may run on other nodes. By default, a consumer ends when its producer does. To follow a
+producer with a ``Global`` name to another node, subscribe with ``{"cancel": "resubscribe"}``.
 
 ## When a pipeline stalls
 
@@ -116,12 +114,10 @@ class GenStage(GenServer[S], Generic[S]):
     """The base class of stages, the producers and consumers of a pipeline.
 
     A stage has the class options of ``GenServer``, and also ``drain``. Its ``init`` returns the
-    stage's role, as ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``. As in
-    any server, ``init`` may also return ``IGNORE`` or ``Stop(reason)``.
+    stage's role, as ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``.
 
     The other callbacks return the same results as in a ``GenServer``, or ``Emit(events, state)`` to
-    send events to the consumers. To answer a call as well, add ``reply=value``.
-    ``Emit(events, last=True)`` ends the stage with "normal" once all its events are handled.
+    send events to the consumers.
 
     **Stopping.** A stage that is stopped first *drains*: it finishes the events that are under way,
     for at most four fifths of its ``shutdown`` time. If that time is "infinity", as for a
@@ -134,8 +130,7 @@ class GenStage(GenServer[S], Generic[S]):
     reads them again at its next start.
 
     If you stop only a consumer, it handles the events that it has received, and its producer keeps
-    the rest. While a producer drains, it refuses calls with ``wait=True``, which therefore go to
-    its successor.
+    the rest.
 
     **Events that a node cannot read.** During a deploy, a producer with new code may send an old
     consumer an event of a class that the consumer cannot read. otpy sets this event aside and tries
@@ -230,8 +225,8 @@ class GenStage(GenServer[S], Generic[S]):
         - "consumer_ended": a consumer ended while it was handling the events, so it may have
           handled some of them.
         - "max_deliveries": the event has crashed that many consumers.
-        - "buffer_full": the buffer has overflowed. A ``Producer`` that defines this method buffers
-          10,000 events, unless you pass another ``buffer_size``.
+        - "buffer_full": the buffer has overflowed. Defining this method limits a producer's buffer,
+          as ``Producer`` explains.
         - "no_partition": the ``hash`` of a ``PartitionDispatcher`` gave no known partition.
         """
         stage = f"{type(self).__qualname__} {pid_text(process.self_pid())}"
@@ -317,11 +312,9 @@ def sync_subscribe(
     - "resubscribe": the consumer waits until a process has the producer's name, and subscribes
       again.
 
-    **Crashes.** The producer keeps each event until the consumer has handled it. If the consumer
-    dies, the next consumer gets the events that it had not begun, and the list that it was handling
-    goes to the producer's ``handle_failed``. No event is delivered twice. So all unfinished events
-    go to ``handle_failed`` in a broadcast, because the other consumers have had them already, and
-    when the consumer's node is lost, because that consumer may still be running.
+    **Crashes.** By default, [no event is delivered twice](../stages.md#what-can-be-lost). So all
+    unfinished events go to ``handle_failed`` in a broadcast, because the other consumers have had
+    them already, and when the consumer's node is lost, because that consumer may still be running.
 
     With ``max_deliveries``, the next consumer gets all unfinished events. An event that has crashed
     ``max_deliveries`` consumers goes to the producer's ``handle_failed``. A shutdown of the

@@ -245,10 +245,9 @@ class GenStatem(CallbackModule, Generic[S, D]):
     def code_change(self, old_vsn: Any, state: S, data: D, extra: Any, /) -> Any:
         """Convert state and data of the previous class for this one: ``Ok(state, data)``.
 
-        ``sys.change_code`` calls it. From then on the callback mode and the state enter calls are
-        those of this class. This is no change of state: no state is entered, no timeout is
-        cancelled and no postponed event is retried. Any other result, an ``Ok`` with actions or
-        an exception refuses the change.
+        ``sys.change_code`` calls it. The class's callback mode applies from then on. The change is
+        no change of state. Any other result, an ``Ok`` with actions or an exception refuses the
+        change.
         """
         return Ok(state, data)
 

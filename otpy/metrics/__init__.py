@@ -14,9 +14,8 @@ gone end after 5 minutes. ``otpy_child_restarts_total``, ``otpy_leader_changes_t
 
 The keys of a horde are labelled by their class, never by the key.
 
-In ``otpy_task_attempts_total``, the outcome of a successful attempt is "done". That of an
-unsuccessful attempt is "retried" if another attempt follows, and "failed" if it was the last. The
-outcome is "blocked" if the function could not be called at all, for example because your release
+In ``otpy_task_attempts_total``, the outcome of an attempt is "done", "retried", or "failed" if it
+was the last. It is "blocked" if the function could not be called, for example because your release
 lacks it.
 
 A saved task that is planned for later does not count as waiting.

@@ -15,8 +15,6 @@ processes whose entries it holds.
   unique registry, the other partitions restart too.
 - The functions that you pass as guards, or to ``update_value`` or ``dispatch``, run in the calling
   process.
-
-A text such as ``Registry.lookup/2`` in this module names the function's counterpart in Elixir.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

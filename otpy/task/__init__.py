@@ -13,16 +13,16 @@ there.
 - No message from a task arrives after ``task.await_`` has timed out, or after ``task.shutdown`` or
   ``task.ignore``.
 - When a supervisor stops a task, a coroutine is cancelled at once. A plain function that is blocked
-  on a socket is woken if it has passed the socket to ``process.own``, and ends with "shutdown".
+  on a socket is woken if it has passed the socket to ``process.own``.
 
 The names and guarantees are those of Elixir's Task. ``Done(value)`` stands for Elixir's
 ``{:ok, value}``, ``Exited(reason)`` for ``{:exit, reason}``, and None for nil.
 
 ## Letting tasks finish
 
-Suppose that a server starts a task to answer a call. A linked task ends with its server. So a
-deploy or a horde's idle timeout can interrupt a task halfway, and the waiting call fails. To
-prevent that, keep track of the tasks, and wait for them in ``terminate``:
+Suppose that a server starts a task to answer a call. A linked task ends with its server, so a
+deploy can interrupt it halfway, and the call fails. To prevent that, keep track of the tasks, and
+wait for them in ``terminate``:
 
 ```python
 from otpy import Down, GenServer, NoReply, Ok, gen_server, process, supervisor, task
@@ -127,8 +127,7 @@ def async_(
     another way, the caller ends with the same reason unless it traps exits.
 
     A plain function runs on a thread, and an ``async def`` function on the node's event loop. With
-    ``green=True``, a plain function runs on the thread that green processes share, and must not
-    block.
+    ``green=True``, a plain function runs as a green process, and must not block.
 
     With ``isolated=True``, the function runs in an OS process of its own, so a kill stops it
     whatever it is doing. ``max_memory`` limits the resident memory of that process, in bytes. The
@@ -411,8 +410,7 @@ def async_stream[A, T](
     Unlike ``executor.map``, this function starts no task by itself: the tasks start as you iterate.
     A line that throws the iterator away raises ``TypeError``.
 
-    The process that takes the first result must take all the others, too. No message from the tasks
-    enters its mailbox.
+    The process that takes the first result must take all the others, too.
 
     If you stop early, the running tasks are killed. To wait for their end, use the iterator in a
     ``with`` block, or call its ``close()``.
