@@ -1,6 +1,6 @@
 """``Command``: a program of the operating system as a child.
 
-It stands above ``election``, from which it gets the fencing token.
+This module is not part of ``task``, because it imports ``election`` for the fencing token.
 """
 
 import hashlib
@@ -38,7 +38,7 @@ from otpy.terms.values import UNSET, is_list, is_mapping, is_tuple
 LOG = logger("otpy.task")
 SESSION_VARIABLE = "PGAPPNAME"
 TOKEN_VARIABLE = "OTPY_TOKEN"
-# A program that starts a node of its own, or reports to systemd, must not pass for this node.
+# The program does not inherit these, or it could be mistaken for this node by peers or systemd.
 NODE_VARIABLES = (
     *("OTPY_NAME", "OTPY_PORT", "OTPY_OPS", "OTPY_NODES", "OTPY_STATE_DIR", "OTPY_BEAM"),
     *("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"),
@@ -218,7 +218,7 @@ class Invocation(NamedTuple):
 
     @property
     def id(self) -> str:
-        """The title, with a digest unless the title says everything."""
+        """The title, followed by a digest if different commands could have this title."""
         title = self.title
         if title == shlex.join(self.args) and not self.env and self.cwd is None:
             return title

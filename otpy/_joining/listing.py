@@ -132,8 +132,8 @@ class TableListing:
         patiently(partial(self.table.delete, self.key), self._until)
         if not self.mesh.inspects:
             patiently(self.table.close_to_api, self._until)
-        minds_strangers = not (self.mesh.hidden or self._is_of_test)
-        if minds_strangers:
+        refuses_strangers = not (self.mesh.hidden or self._is_of_test)
+        if refuses_strangers:
             self._outwait_strangers()
         patiently(self._renew, self._until)
         meeting = None
@@ -141,7 +141,7 @@ class TableListing:
             meeting = Meeting(self.mesh, lambda: self.roster, self._wanted.set)
         start_thread(self.thread)
         self.mesh.wire.soon(self._on_read)
-        if minds_strangers and (fresh := [row for row in self.roster.strangers if row.is_fresh]):
+        if refuses_strangers and (fresh := [row for row in self.roster.strangers if row.is_fresh]):
             raise self._refusal(fresh)  # they are starting at the same moment
         missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]

@@ -1,11 +1,11 @@
-"""The claim of a job as a term, through which the fence finds it (``_fence.py``)."""
+"""Presents a job's claim to the fence as if it were a leader's term; see ``_fence.py``."""
 
 from contextlib import closing
 
 from otpy._runtime.process_state import Process
 from otpy.cron._claims import Claim
 from otpy.cron._database import Database
-from otpy.cron._fence import ENTITLES, mark_of
+from otpy.cron._fence import COMMITTING_STATES, mark_of
 from otpy.cron.slot import SlotLost
 from otpy.election._fence import leases
 from otpy.election._fence.guard import SLOT_CONNECTION
@@ -25,11 +25,11 @@ class ClaimTerm(leases.Claim):
         cron.node.has_elections = True
 
     def cover(self, job: Process) -> None:
-        """Fence the process of the job, and so all that works for it."""
+        """Fence the job's process, and thereby the processes and threads that it starts."""
         job.started_in += (self,)
 
     def finish(self, has_succeeded: bool) -> None:
-        """Give the claim up. What a job that has succeeded leaves running is no longer its work."""
+        """End the term. Code that a successful job leaves running is no longer fenced."""
         if has_succeeded:
             self.fence = None
         else:
@@ -43,7 +43,7 @@ class ClaimTerm(leases.Claim):
         query = "SELECT state FROM otpy_cron_slot WHERE name = ? AND slot = ? AND attempt = ?"
         with closing(self._database.again()) as database, database.reading() as made:
             rows = made.rows(query, claim.name, claim.slot, claim.attempt)
-        return any(state in ENTITLES for (state,) in rows)
+        return any(state in COMMITTING_STATES for (state,) in rows)
 
     def lost(self, consequence: str) -> LeaseLost:
         kind = LeaseLost if SLOT_CONNECTION.get() is None else SlotLost

@@ -165,7 +165,7 @@ class Deployment:
             )
 
     def _is_renamed(self, name: str, old: str) -> bool:
-        """Return whether an entry got its new name only because its function has one."""
+        """Return whether an entry's name has changed only because its function was renamed."""
         roster = self.roster
         could_be = could_have_had(self.timetable.planned[name].entry, old)
         return could_be and is_same_job(name, roster.own, old, roster.others())

@@ -90,8 +90,8 @@ class EntryOptions(RunOptions, total=False):
 class Entry:
     """A line of a crontab: a schedule, a job and their options.
 
-    Each planned run of an entry is a *slot*. In a crontab, you can also write it as a tuple, such
-    as ``("0 3 * * *", report, {"max_attempts": 5})``.
+    Each planned run of an entry is a *slot*. In a crontab, you can also write an entry as a tuple,
+    such as ``("0 3 * * *", report, {"max_attempts": 5})``.
 
     - ``expression``: a cron expression, a ``timedelta`` for an interval, or a ``datetime`` for one
       run. You can write ``every=timedelta(...)`` in its place.
@@ -122,8 +122,7 @@ class Entry:
     - ``queue``: jobs of the same queue share a limit on how many run at once on a node. See the
       option ``queues`` of ``Cron``.
     - ``isolated``: runs the job in an OS process of its own, so that ``timeout`` can stop even
-      blocking code. The time for that process's imports does not count towards ``timeout``. Such a
-      job cannot use ``slot.transaction()``.
+      blocking code. Such a job cannot use ``slot.transaction()``.
     - ``max_memory``: the bytes of resident memory that an isolated job may use.
 
     **Jobs.** A job is a function, a coroutine function, a ``cron.Call``, or a class with
@@ -494,7 +493,7 @@ def job_name(job: Any) -> str:
 
 
 def could_have_had(entry: Entry, old: str) -> bool:
-    """Return whether an entry is named after its function, which may once have been ``old``."""
+    """Return whether an entry is named after its function, and ``old`` names no other function."""
     job, (module, _, qualname) = entry.job, old.partition(":")
     if not (qualname and _has_own_name(job) and entry.name == job_name(job)):
         return False

@@ -18,7 +18,9 @@ from otpy.election._fence.places import RIGHT_TO_END, Place, sql_text
 from otpy.election._fence.sweep import MARKED
 
 LOG = logger("otpy.cron")
-ENTITLES = ("claimed", "done")  # ``slot.transaction()`` ends a slot before its job has returned
+# The states of a slot in which its job may commit. ``slot.transaction()`` marks the slot as done
+# before the job has returned.
+COMMITTING_STATES = ("claimed", "done")
 
 
 @dataclass(frozen=True)
@@ -34,7 +36,8 @@ class SlotMark(Mark):
 
     @cached_property
     def statements(self) -> tuple[str, ...]:
-        # With its values in the block, each run would take an entry in ``pg_stat_statements``.
+        # The values travel as settings, because each run would otherwise have a different block,
+        # and so its own entry in ``pg_stat_statements``.
         values = (
             f"SELECT set_config('otpy_fence.lock', '{self.lock:d}', true), "
             f"set_config('otpy_fence.query', {self.query}, true) IS NULL"
@@ -47,7 +50,7 @@ class SlotMark(Mark):
         # A claim that has lapsed still counts until another node takes it over. A transaction with
         # one snapshot might not see that, so it needs a claim that nobody can have taken yet.
         return f"""name = {sql_text(self.name)} AND slot = {sql_text(self.candidate)}
-AND attempt = {self.token:d} AND state IN {ENTITLES} AND (
+AND attempt = {self.token:d} AND state IN {COMMITTING_STATES} AND (
     state = 'done' OR current_setting('transaction_isolation') = 'read committed'
     OR until > extract(epoch FROM clock_timestamp()) * 1000000
 )"""
@@ -60,9 +63,9 @@ def mark_of(claim: Claim, place: Place) -> SlotMark:
 
 
 def sweep(made: Transaction, claim: Claim, place: Place) -> bool:
-    """Return whether a lapsed claim has no open transaction, and keep new ones waiting if so.
+    """Lock the job of a lapsed claim out of the database, and return whether that has succeeded.
 
-    Otherwise, tell the server to end those transactions, which takes a moment.
+    It fails while the job has open transactions. The server is then asked to end them.
     """
     import psycopg
 

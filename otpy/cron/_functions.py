@@ -15,7 +15,7 @@ MAX_WRAPPERS = 100  # a wrapper may refer to itself
 
 
 def function_of(job: Any) -> Function:
-    """Return the function of a job, regardless of the arguments or the object that it carries."""
+    """Return the function of a job, ignoring a partial's arguments and a method's object."""
     if isinstance(job, Call):
         return Function(f"the request {_request_name(job.request)}")
     job, owner = _unwrapped(job)

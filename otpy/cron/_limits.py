@@ -46,7 +46,7 @@ class Limits:
             self._shared.living().append(self)
 
     def add(self, entry: Entry) -> Terms:
-        """Keep room for the job of an entry from now on, and return the entry's terms."""
+        """Register the limits that apply to an entry, and return the entry's terms."""
         terms = entry.terms
         if entry.queue not in self._listed:
             terms = replace(terms, function=function_of(entry.job))

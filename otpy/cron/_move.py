@@ -38,6 +38,7 @@ from otpy.terms.errors import StoreRefused
 LOG = logger("otpy.cron")
 FOLLOWS, MOVE, CLUSTER = "follows ", "move", "cluster"
 STEP_TIME = 1.0  # seconds for which the copy of the history may keep ``Cron`` from other work
+STILL_NEEDED = "cron keeps its ledger in %s until the nodes that need this file are gone"
 OTHER_CLUSTER = (
     "the ledger of cron in the database of OTPY_CLUSTER belongs to a cluster with another "
     "OTPY_CLUSTER_NAME. If this is a separate application, give Cron a database of its own in the "
@@ -46,13 +47,13 @@ OTHER_CLUSTER = (
 
 
 class Move:
-    """The way from ``file``, if this host has one, to ``target``. It raises ``StoreError``."""
+    """Moves this host's ``file``, if any, into ``target``. The methods raise ``StoreError``."""
 
     def __init__(self, file: DefaultDatabase | None, target: Database, cluster: str) -> None:
         self.file, self.target, self.cluster = file, target, cluster
         self.is_copying = False  # whether a part of the history has yet to arrive
         self._is_checked = False
-        self._parts = [*PARTS]  # those that have not arrived completely
+        self._parts = [*PARTS]  # the parts that are not yet copied completely
 
     def check(self) -> None:
         """Raise ``StoreRefused`` if the database cannot become this host's ledger."""
@@ -83,7 +84,7 @@ class Move:
         return file if is_used or not self.target.exists() else self.target
 
     def advance(self, holder: str = "") -> Database:
-        """Do what can be done now, and return the ledger to use. ``holder`` is that of a node."""
+        """Continue the move, and return the ledger to use now. A node passes its ``holder``."""
         if not self._is_checked:
             self.check()
         file = self.file
@@ -118,10 +119,7 @@ class Move:
             if any(FOLLOWS + one not in known for one in turn.living_holders()):
                 if holder and FOLLOWS + holder not in known:
                     turn.set_number(FOLLOWS + holder, 1)
-                    text = (
-                        "cron keeps its ledger in %s until the nodes that need this file are gone"
-                    )
-                    LOG.info(text, file.path)
+                    LOG.info(STILL_NEEDED, file.path)
                 return None
             _check_own_tables(made, file)
             turn.set_number(MOVE, number := secrets.randbits(62) + 1)
@@ -139,7 +137,7 @@ class Move:
             if rows:
                 merge(turn, [row[1:] for row in rows])
                 turn.set_number(name, rows[-1][0])
-                turn.count("requests")  # so that the other nodes look
+                turn.count("requests")  # makes the other nodes read the waiting slots
         if len(rows) < most:
             del self._parts[0]
 
@@ -160,7 +158,7 @@ def _check_own_tables(made: Transaction, file: DefaultDatabase) -> None:
         )
 
 
-# How the rows of a file join those that other hosts have brought, or have written since.
+# Merging a file's rows with the rows that other hosts have copied or written already.
 
 
 def _merge_numbers(turn: Turn, rows: Sequence[Row]) -> None:

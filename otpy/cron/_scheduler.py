@@ -289,7 +289,7 @@ class Scheduler:
         self.next_poll = self.next_renewal = float("-inf")
         self.idle_counters: dict[str, int] | None = None  # what the last poll read, if it was idle
         self.expects_news = False  # whether the next poll needs more than the counters
-        self.is_draining = False  # ``follow_tree`` updates this at the start of each turn
+        self.is_draining = False  # ``note_draining`` updates this at the start of each turn
         self.silent = False
         self.timer: Ref | None = None
         self.woken = False
@@ -412,7 +412,7 @@ class Scheduler:
         times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
         return min(filter(None, times), default=None)
 
-    def follow_tree(self) -> None:
+    def note_draining(self) -> None:
         """Record whether the tree is draining: it is about to stop, but has no deadline yet.
 
         Many slots may fall due during a drain. If this node recorded them without running any, the
@@ -479,7 +479,7 @@ class Scheduler:
     def turn(self) -> None:
         """Do one transaction, if there is a reason: record what has ended, claim what is due."""
         self.follow_clock()
-        self.follow_tree()
+        self.note_draining()
         agenda = self.agenda()
         if agenda is None:
             return

@@ -13,7 +13,7 @@ from otpy._stores.address import is_function, plain_url, sqlite_path, unquoted
 from otpy.cron._database import Database
 from otpy.cron._sqlite import MemoryDatabase
 
-# The start of a URL, of which only the kind of database counts, and not the driver or the login.
+# The scheme and login of a URL. URLs that differ only in the driver or the login share a ledger.
 LOGIN = re.compile(r"(?i)^(postgres|mysql|redis)[\w+]*://([^/?]*@)?")
 
 

@@ -17,7 +17,7 @@ from otpy.cron._tables import REPLACED, Row
 if TYPE_CHECKING:
     from otpy.cron._ledger import Turn
 
-# Adds the terms of stored entries among the names, or with True renews them, in a transaction.
+# Reads the terms of the named stored entries. With True, it also rereads those that are known.
 Load = Callable[["Turn", Iterable[str], bool], None]
 
 PAGE = 900  # entries
@@ -32,17 +32,19 @@ SUMMARY = (
 
 
 class Survey:
-    """A backlog, and how far it has been read."""
+    """Reads the ledger's waiting slots into a backlog, one page at a time."""
 
     def __init__(self, terms: Mapping[str, Terms], load: Load | None) -> None:
         self.backlog = Backlog(terms)
         self.is_complete = False  # whether every page has been read once
         self._load = load
-        self._after: str | None = None  # the name after which the next page begins, if it is paged
+        self._after: str | None = (
+            None  # the last name of the latest page; None if one page is enough
+        )
         self._news: list[int] = []
 
     def load(self, turn: "Turn", names: Iterable[str], again: bool = False) -> None:
-        """Have the terms of stored entries, which ``terms`` has only while they are in use."""
+        """Load the terms of stored entries, because a node keeps them only while it uses them."""
         if self._load is not None:
             self._load(turn, names, again)
 

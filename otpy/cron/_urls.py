@@ -81,7 +81,7 @@ def _cluster(crontab: Mapping[str, Planned], is_simulated: bool) -> tuple[object
 
 
 def _in_cluster(url: object, name: str, schema: object, crontab: Mapping[str, Planned]) -> Database:
-    """Return the ledger in the cluster's database, with the move of this host's file."""
+    """Return the ledger in the cluster's database, into which this host's file will move."""
     database = open_database(url)
     database = database.of_cluster(name) if schema is None else database.in_schema(schema)
     database.move = Move(_file_of(crontab), database, name if schema is None else "")
@@ -102,7 +102,7 @@ def _in_file(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Data
     file = DefaultDatabase(crontab.values())
     # A test cannot tell whether its program has ``OTPY_CLUSTER`` in production.
     if options.get("jobs") and os.environ.get(CLUSTER_VARIABLE) != NO_CLUSTER_IN_TESTS:
-        file.make_folder()  # or the advice would fail
+        file.make_folder()  # the URL that the error suggests needs this folder
         raise BadArgument(
             'Cron has "jobs" but no "ledger". Its default file belongs to the folder of your code, '
             "so a release in a new folder would lose all stored entries. Set OTPY_CLUSTER to the "

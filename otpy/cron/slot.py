@@ -61,7 +61,8 @@ class Slot:
 
         A job may stay inside the block for as long as it needs. The transaction is rolled back if
         the job is killed, or if its program is frozen or cut off from the database server for
-        ``claim_time``.
+        ``claim_time``. PostgreSQL does not notice a freeze within psycopg's ``stream``, ``copy``,
+        ``executemany`` or ``pipeline``.
 
         **MySQL** gives you a PyMySQL connection. Keep statements such as ``CREATE TABLE`` out of
         the block, because they commit by themselves. Read all results promptly, or the server

@@ -12,7 +12,7 @@ from otpy.terms.errors import BadArgument
 
 
 def check_not_a_cache(url: object) -> None:
-    """Raise ``BadArgument`` if a ledger in Redis has the database of one of Django's caches."""
+    """Raise ``BadArgument`` if a ledger shares its Redis database with a cache of Django."""
     ledger = redis_url(url)
     for alias, cache in settings.CACHES.items():
         if any(one.db == ledger.db and _servers(one) & _servers(ledger) for one in _urls(cache)):
@@ -28,9 +28,9 @@ def _urls(cache: dict[str, Any]) -> Iterator[RedisUrl]:
     if not re.search("(?i)redis|valkey", cache.get("BACKEND", "")):
         return
     for text in re.split("[;,]", location) if isinstance(location, str) else location:
-        with suppress(BadArgument):  # it has options that no ledger could have
+        with suppress(BadArgument):  # otpy cannot parse every URL of a cache
             url = redis_url(text)
-            if not re.search(r"/\d+(\?|$)|[?&]db=", text):  # the URL's number would win
+            if not re.search(r"/\d+(\?|$)|[?&]db=", text):  # a number in the URL has priority
                 url.db = int(cache.get("OPTIONS", {}).get("db", 0))
             yield url
 

@@ -27,7 +27,15 @@ SYNONYMS = {
     "tls_versions": "tls_version",
 }
 # Other ways to write the value of a flag. In an option file, one without a value is true.
-WORDS = {"": "1", "on": "1", "required": "1", "optional": "1", "2": "1", "off": "0", "none": "0"}
+FLAG_SPELLINGS = {
+    "": "1",
+    "on": "1",
+    "required": "1",
+    "optional": "1",
+    "2": "1",
+    "off": "0",
+    "none": "0",
+}
 CLIENT_SSL = 2048  # a bit of ``client_flag``
 # What the C library reads, in addition to the group that the user names.
 C_GROUPS = ("client", "client-server", "client-mariadb")
@@ -99,10 +107,10 @@ def _tls(options: Options) -> dict[str, str]:
     query: dict[str, str] = {}
     for name, value in options.items():
         if name in TLS_FLAGS:
-            query[name] = WORDS.get(word := str(value).lower(), word)
+            query[name] = FLAG_SPELLINGS.get(word := str(value).lower(), word)
         elif name in TLS_OPTIONS:
             query[name] = str(value)
-        elif is_of_tls(name) and value and WORDS.get(str(value).lower()) != "0":
+        elif is_of_tls(name) and value and FLAG_SPELLINGS.get(str(value).lower()) != "0":
             raise StoreRefused(
                 f"otpy cannot honour the TLS setting {name}, and does not connect without it; "
                 "remove it, or let PyMySQL and otpy share an ssl.SSLContext as OPTIONS['ssl']"
@@ -152,10 +160,10 @@ def _option_file(path: str, groups: tuple[str, ...], given: Options, is_pymysql:
 
 
 def _weakens(name: str, value: str) -> bool:
-    """Return whether an option allows less TLS. That counts only if the driver reads it too."""
+    """Return whether an option weakens TLS. otpy obeys such an option only if the driver does."""
     if name == "ssl_mode":
         return value.lower() in ("disabled", "preferred")
-    is_off = WORDS.get(value.lower(), value.lower()) in ("0", "false", "no")
+    is_off = FLAG_SPELLINGS.get(value.lower(), value.lower()) in ("0", "false", "no")
     return name == "ssl_disabled" or (name in TLS_FLAGS and is_off)
 
 

@@ -48,8 +48,8 @@ class Lifespan:
     async view holds up its event loop meanwhile.
 
     **Failures.** If the tree fails, the worker keeps serving, and tries again after pauses of up to
-    10 s. Use ``tree_runs`` in your readiness check to notice this. The worker also reports the
-    problem ``worker_tree``.
+    10 s, starting all children again. Use ``tree_runs`` in your readiness check to notice this. The
+    worker also reports the problem ``worker_tree``.
 
     A worker that cannot join its cluster reports ``worker_node``. If the cause is on its own host,
     such as a missing home directory, the tree runs on a local node until the worker can join. If

@@ -111,8 +111,7 @@ def tagged(tag: str) -> Callable[[type[T]], type[T]]:
     For example, with ``@tagged("put")``, your ``Put(key, value)`` stands for
     ``{:put, key, value}``. To receive such objects in a callback of a ``GenServer``, annotate the
     request or message with the class. Without that annotation, the callback gets the plain tuple.
-    It also does if otpy cannot evaluate the annotation, such as the name of a class that is defined
-    inside a function.
+    So does a callback whose annotation otpy cannot evaluate.
 
     This server receives its requests as ``Put``:
 

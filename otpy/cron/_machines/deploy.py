@@ -101,9 +101,10 @@ def renamed(
 
 
 def is_same_job(name: str, own: Crontab, old: str, others: Iterable[Crontab]) -> bool:
-    """Return whether two of three signs say so. One alone fits other applications too.
+    """Return whether ``name`` and ``old`` share at least two of three signs of being one job.
 
-    The signs are half of "module:function", the schedule, and the rest of the crontab.
+    The signs are the module or the function, the schedule, and another entry of the crontab. One
+    sign is not enough, because it may also fit a job of another application.
     """
     is_alike = any(a == b for a, b in zip(name.split(":"), old.split(":"), strict=False))
     return any(
