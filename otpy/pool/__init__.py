@@ -25,7 +25,6 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, is_whole
 
 SIZE = 5  # workers that are not isolated, as in poolboy
-MAX_WAITING = 1_000  # requests
 
 
 def start_link(
@@ -34,7 +33,7 @@ def start_link(
     *,
     name: Any = None,
     size: int | None = None,
-    max_waiting: int = MAX_WAITING,
+    max_waiting: int | None = None,
     max_requests: int | None = None,
     timeout: Seconds | None = None,
 ) -> Pid:
@@ -44,9 +43,10 @@ def start_link(
     The workers have none, and the class's own ``start_link`` is not called.
 
     ``size`` is the number of workers: by default one for each core if the class is isolated, else
-    five. While all are busy, up to ``max_waiting`` requests wait. A further call raises
-    ``CallExit(("pool_full", max_waiting))``, and a further cast is dropped; both are logged. A call
-    whose caller has given up while it waited is never handled.
+    five. While all are busy, requests wait. Once 1,000 are waiting, a further call raises
+    ``CallExit(("pool_full", 1000))``, while casts go on waiting as in any mailbox. ``max_waiting``
+    sets another limit, beyond which casts are dropped too, and logged. A call whose caller has
+    given up while it waited is never handled.
 
     A worker is replaced after ``max_requests`` requests, which bounds a leak. A worker that takes
     more than ``timeout`` seconds for a request is killed, and the call raises
@@ -68,7 +68,7 @@ def child_spec(
     *,
     name: Any = None,
     size: int | None = None,
-    max_waiting: int = MAX_WAITING,
+    max_waiting: int | None = None,
     max_requests: int | None = None,
     timeout: Seconds | None = None,
 ) -> ChildSpec:
@@ -77,8 +77,9 @@ def child_spec(
     The arguments are those of ``start_link``. Raises ``BadArgument``.
     """
     checked = _options(module, arg, size, max_waiting, max_requests, timeout)
-    options = {"name": name, "size": size, "max_waiting": max_waiting}
-    options |= {"max_requests": max_requests, "timeout": checked.timeout}
+    options = {"name": name, "size": size, "max_requests": max_requests, "timeout": checked.timeout}
+    if max_waiting is not None:  # a node of 0.9 refuses None
+        options["max_waiting"] = max_waiting
     id_ = name_of(module, arg, name) or module
     return ChildSpec(
         id_, (_start_child, (module, arg, options)), type="supervisor", modules=(Pool,)
@@ -95,11 +96,13 @@ def _options(
     gen_server._check_module(module)
     if size is None:
         size = SIZE if module._otpy_isolation is None else granted_cpus()
-    numbers = [("size", size, 1), ("max_waiting", max_waiting, 0)]
-    if max_requests is not None:
-        numbers.append(("max_requests", max_requests, 1))
+    numbers = [
+        ("size", size, 1),
+        ("max_waiting", max_waiting, 0),
+        ("max_requests", max_requests, 1),
+    ]
     for what, value, least in numbers:
-        if not is_whole(value, least):
+        if value is not None and not is_whole(value, least):
             raise BadArgument(
                 f"pool: {what}={shown(value)}; expected a whole number of at least {least}"
             )

@@ -50,13 +50,13 @@ class Dispatcher:
         self.served: dict[int, int] = {}
         self.waiting: deque[Any] = deque()
 
-    def submit(self, job: Any) -> Effects:
-        """Take a new request."""
+    def submit(self, job: Any, may_refuse: bool = True) -> Effects:
+        """Take a new request. Unless ``may_refuse``, it waits even beyond ``max_waiting``."""
         if self.free:
             return [self._give(next(iter(self.free)), job)]
         while self.waiting and not self.wanted(self.waiting[0]):  # the oldest time out first
             self.waiting.popleft()
-        if len(self.waiting) >= self.max_waiting:
+        if may_refuse and len(self.waiting) >= self.max_waiting:
             return [Refuse(job)]
         self.waiting.append(job)
         return []

@@ -55,6 +55,7 @@ from otpy.terms.values import type_of
 
 LOG = logger("otpy.pool")
 TRACEBACK_TIMEOUT = 1.0  # seconds for an overdue OS process to write its traceback and end
+MAX_WAITING = 1_000  # requests; the default limit, which applies only to calls
 BACKOFF = Backoff()  # the default pauses of a worker that fails without a request
 
 
@@ -64,7 +65,7 @@ class Options(msgspec.Struct, frozen=True):
     module: Any
     arg: Any
     size: int
-    max_waiting: int
+    max_waiting: int | None
     max_requests: int | None
     timeout: float | None
 
@@ -135,7 +136,8 @@ class Pool(InternalServer[Dispatcher], green=False):
         subject = self.me.name or module.__qualname__
         self.failing = Problem(node, LOG, "pool_worker_fails", subject)
         self.full = Problem(node, LOG, "pool_full", subject)
-        self.dispatcher = Dispatcher(arg.max_waiting, arg.max_requests, self._is_wanted)
+        max_waiting = MAX_WAITING if arg.max_waiting is None else arg.max_waiting
+        self.dispatcher = Dispatcher(max_waiting, arg.max_requests, self._is_wanted)
         if module._otpy_isolation is not None and not node.simulated:
             isolation.servers().seal_mailbox(self.me)
         try:
@@ -244,7 +246,11 @@ class Pool(InternalServer[Dispatcher], green=False):
             else:
                 self._fail(from_, unhandled(from_.tag, ("not_sendable", str(error)), final=True))
             return
-        self._carry_out(self.dispatcher.submit(Job(request, from_)))
+        # Nobody would learn of a refused cast, so only the user's own limit drops one.
+        may_refuse = from_ is not None or self.options.max_waiting is not None
+        self._carry_out(self.dispatcher.submit(Job(request, from_), may_refuse))
+        if not may_refuse and len(self.dispatcher.waiting) > MAX_WAITING:
+            self._report_full()
 
     def _was_given_up(self, from_: From) -> bool:
         """Return whether a caller gave up while its call was in the mailbox, as during ``init``."""
@@ -313,14 +319,18 @@ class Pool(InternalServer[Dispatcher], green=False):
             CallRequest(pid, None).enter(me, ref)
 
     def _refuse(self, job: Job) -> None:
-        most = self.options.max_waiting
         self.refused += 1
-        self.full.report(
-            f"The pool {called(self.me)} refuses requests, because all workers are busy and "
-            f"{most} requests wait. Send less, or raise size= or max_waiting="
-        )
+        self._report_full()
         if job.from_ is not None:
-            self._fail(job.from_, unhandled(job.from_.tag, ("pool_full", most), final=True))
+            reason = ("pool_full", self.dispatcher.max_waiting)
+            self._fail(job.from_, unhandled(job.from_.tag, reason, final=True))
+
+    def _report_full(self) -> None:
+        refused = "calls" if self.options.max_waiting is None else "requests"
+        self.full.report(
+            f"The pool {called(self.me)} refuses {refused}, because all workers are busy and at "
+            f"least {self.dispatcher.max_waiting} requests wait. Send less, or raise size="
+        )
 
     def _fail(self, from_: From, reason: Any) -> None:
         me = self.me
@@ -344,21 +354,21 @@ class Pool(InternalServer[Dispatcher], green=False):
         proc = self.me.node.procs.get(worker.child.pid)  # type: ignore[arg-type]  # None: not found
         if proc is not None and worker.overdue:  # the answer may have come at the last moment
             process.exit(proc.pid, KILL)
-        lives, value = proc is not None and proc.alive and not worker.overdue, response.value
+        is_alive, value = proc is not None and proc.alive and not worker.overdue, response.value
         unseen = not response.ok and type(value) is Unhandled
         missed = job.probe is not None if job.from_ is None else unseen
-        again = missed and not lives and not worker.overdue
+        again = missed and not is_alive and not worker.overdue
         if job.from_ is not None and response.ok:
             reply(job.from_, value)
         elif job.from_ is not None and not again:
             reason = value.reason if unseen else value
             late = ("worker_timeout", self.options.timeout)
             self._fail(job.from_, late if worker.overdue else reason)
-        worker.excused = not (again or lives)
-        if lives:
+        worker.excused = not (again or is_alive)
+        if is_alive:
             worker.child.failures = 0
         self._carry_out(
-            state.finished(worker.number) if lives else state.lost(worker.number, not again)
+            state.finished(worker.number) if is_alive else state.lost(worker.number, not again)
         )
         if state.free:
             self.full.clear()

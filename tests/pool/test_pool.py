@@ -80,6 +80,22 @@ def test_waiting_requests_are_bounded(node):
     eventually(lambda: not node.problems.current())
 
 
+@pytest.mark.parametrize(("max_waiting", "kept"), [(None, 1001), (1000, 1000)])
+def test_only_an_explicit_limit_drops_casts(node, max_waiting, kept):
+    pool.start_link(Plain, name="ocr", size=1, max_waiting=max_waiting)
+    first, worker = occupy("ocr")
+    for _ in range(1001):
+        gen_server.cast("ocr", (self_pid,))
+    assert pool.status("ocr")["waiting"] == kept
+    assert [problem["kind"] for problem in node.problems.current()] == ["pool_full"]
+    with pytest.raises(CallExit) as refused:
+        gen_server.call("ocr", "call")
+    assert refused.value.reason == ("pool_full", 1000)
+    process.send(worker, "go")
+    assert task.await_(first) == "went"
+    await_status("ocr", waiting=0)
+
+
 def test_a_request_whose_caller_gave_up_is_never_handled_and_takes_no_place(node):
     pool.start_link(Plain, name="ocr", size=1, max_waiting=1)
     first, worker = occupy("ocr")
@@ -307,7 +323,7 @@ def test_the_start_fails_as_that_of_a_worker_and_leaves_none(forks):
 
 
 @pytest.mark.parametrize(
-    "options", [{"size": 0}, {"max_waiting": None}, {"max_requests": 0}, {"timeout": "soon"}]
+    "options", [{"size": 0}, {"max_waiting": -1}, {"max_requests": 0}, {"timeout": "soon"}]
 )
 def test_bad_options(options):
     with pytest.raises(BadArgument, match=next(iter(options))):
