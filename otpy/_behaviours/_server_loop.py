@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from functools import partial
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from otpy._behaviours import _sys_protocol
 from otpy._behaviours._callback_module import CallbackModule
@@ -45,9 +45,6 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
 from otpy.terms.values import in_seconds, is_seconds, type_of
 
-if TYPE_CHECKING:
-    from otpy.gen_server import GenServer
-
 TIMEOUT = Timeout()
 
 
@@ -70,12 +67,7 @@ class Loop(BehaviourLoop):
     cast_method = cast_method
 
     def __init__(
-        self,
-        module: "GenServer[Any]",
-        arg: Any,
-        parent: Pid | None,
-        starter: From | None,
-        name: Any,
+        self, module: CallbackModule, arg: Any, parent: Pid | None, starter: From | None, name: Any
     ) -> None:
         BehaviourLoop.__init__(self, module, arg, parent, starter, name)  # faster than ``super()``
         self.state: Any = None
@@ -249,9 +241,7 @@ class Loop(BehaviourLoop):
         ):
             self.bad_return(result, item)
         if isinstance(result, Reply):
-            if self.debug is not None:
-                self.debug.answered(from_, result.reply)
-            answer_call(proc, from_, True, result.reply)
+            self._send_reply(from_, result.reply)
         elif isinstance(result, NoReply):
             if proc.handling is from_:  # else the callback itself called ``reply``
                 proc.defer_call(from_)
@@ -259,7 +249,7 @@ class Loop(BehaviourLoop):
             if result.state is not UNSET:
                 self.state = result.state
             if result.reply is not UNSET:
-                self.stop(result.reason, item, lambda: self._last_answer(from_, result.reply))
+                self.stop(result.reason, item, lambda: self._send_reply(from_, result.reply))
             self.stop(result.reason, item)
         return self._after(result)
 
@@ -267,7 +257,7 @@ class Loop(BehaviourLoop):
         """Fail a call whose request does not fit the annotation of ``handle_call``."""
         answer_call(self.proc, from_, False, reason)
 
-    def _last_answer(self, from_: From, value: Any) -> None:
+    def _send_reply(self, from_: From, value: Any) -> None:
         if self.debug is not None:
             self.debug.answered(from_, value)
         answer_call(self.proc, from_, True, value)

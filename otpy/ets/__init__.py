@@ -76,14 +76,15 @@ from otpy.ets._machine import Key, NoRows, OrderedRows, Row
 from otpy.ets._server import (
     NOBODY,
     Name,
+    Options,
     Owners,
     Table,
+    checked,
     create,
     end_of,
     find,
     forget,
     info_of,
-    options,
     readable,
     release_name,
     take_name,
@@ -132,9 +133,7 @@ def new(
     can pass ``name`` to all functions in place of the table, and you get ``NameTaken`` if another
     table has that name. Invalid arguments raise ``BadArgument`` or ``NotAName``.
     """
-    return create(
-        options(name=name, type=type, access=access, keypos=keypos, named_table=named_table)
-    )
+    return create(checked(Options(name, type, access, keypos, named_table)))
 
 
 def whereis(name: Name) -> Table | None:
@@ -416,8 +415,8 @@ def update_element(
     """
     found = _single(writable(table, "update_element"), "update_element")
     form = _form(found, "update_element", key)
-    checked: list[Any] = list(changes) if is_list(changes) else [changes]
-    for change in checked:
+    pairs: list[Any] = list(changes) if is_list(changes) else [changes]
+    for change in pairs:
         if not is_tuple(change) or len(change) != 2:
             raise BadArgument(f"ets.update_element: {shown(change)}; expected (position, value)")
     with found.lock:
@@ -425,7 +424,7 @@ def update_element(
         if old is None:
             return False
         parts = list(old)
-        for position, value in checked:
+        for position, value in pairs:
             parts[_other(found, "update_element", old, position)] = value
         found.data.put(form, _like(old, parts))
     return True

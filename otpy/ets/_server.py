@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, Required, TypedDict
+from typing import Any, NamedTuple, Required, TypedDict
 
 from otpy import gen_server
 from otpy._behaviours._internal_server import InternalServer
@@ -80,40 +80,38 @@ class Table:
     @classmethod
     def child_spec(cls, arg: TableOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification of a table; its id is the table's name."""
-        return ChildSpec(_child_options(arg)["name"], (cls.start_link, (arg,)))
+        return ChildSpec(_child_options(arg).name, (cls.start_link, (arg,)))
 
 
-def _child_options(arg: Any) -> dict[str, Any]:
+class Options(NamedTuple):
+    """The arguments of ``ets.new``."""
+
+    name: Any
+    type: Any = "set"
+    access: Any = "protected"
+    keypos: Any = 1
+    named_table: Any = False
+
+
+def _child_options(arg: Any) -> Options:
     given = keywords("Table", "a table", arg, TableOptions)
     if "name" not in given:
         raise BadArgument(f"Table: {shown(given)} has no name")
-    return options(**given, access="public", named_table=True)
+    return checked(Options(**given, access="public", named_table=True))
 
 
-def options(
-    *,
-    name: Any,
-    type: Any = "set",
-    access: Any = "protected",
-    keypos: Any = 1,
-    named_table: Any = False,
-) -> dict[str, Any]:
-    """Check and return the options of a table. Raises ``BadArgument`` and ``NotAName``."""
+def checked(options: Options) -> Options:
+    """Return the options. Raises ``BadArgument`` and ``NotAName``."""
+    name, kind, access, keypos, named_table = options
     local_key(name)
-    if type not in tuple(TYPES):  # also if it has no hash
-        raise BadArgument(f"type={shown(type)}; expected one of {', '.join(TYPES)}")
+    if kind not in tuple(TYPES):  # also if it has no hash
+        raise BadArgument(f"type={shown(kind)}; expected one of {', '.join(TYPES)}")
     if access not in ACCESS:
         raise BadArgument(f"access={shown(access)}; expected one of {', '.join(ACCESS)}")
     if not is_whole(keypos, 1):
         raise BadArgument(f"keypos={shown(keypos)}; expected a position, 1 or more")
     check_flag("named_table", named_table)
-    return {
-        "name": name,
-        "type": type,
-        "access": access,
-        "keypos": keypos,
-        "named_table": named_table,
-    }
+    return options
 
 
 class TableServer(InternalServer[Table], kernel=True):
@@ -124,9 +122,9 @@ class TableServer(InternalServer[Table], kernel=True):
     def _otpy_callback_class(self) -> type:
         return Table
 
-    def init(self, arg: dict[str, Any]) -> Any:
+    def init(self, arg: Options) -> Any:
         loop: Any = current().server
-        loop.name = arg["name"]  # only for inspection: the process has no name
+        loop.name = arg.name  # only for inspection: the process has no name
         return Ok(create(arg))
 
 
@@ -143,7 +141,7 @@ class Owners:
         return None if (table := self.named.get(name)) is None else table.owner.pid
 
 
-def create(checked: dict[str, Any]) -> Table:
+def create(options: Options) -> Table:
     """Create a table that belongs to the current process. Raises ``NameTaken``."""
     me = current()
     node = me.node
@@ -153,14 +151,7 @@ def create(checked: dict[str, Any]) -> Table:
         node.own(Subjects).details["tables"] = partial(_tables_of, owners)
         node.own(Subjects).owner_of_table = owners.owner_of
         node.end_listeners["ets"] = partial(ended, node, owners)
-    table = Table(
-        checked["name"],
-        checked["type"],
-        checked["access"],
-        checked["keypos"],
-        checked["named_table"],
-        me,
-    )
+    table = Table(*options, me)
     with owners.lock:
         if table.named:
             take_name(node, table, table.name)
@@ -307,7 +298,7 @@ def _list_named_tables(node: Node, own: bool) -> Iterator[dict[str, Any]]:
 
 
 def _tables_of(owners: Owners, proc: Process) -> list[dict[str, Any]]:
-    found = map(info_of, list(owners.tables.get(proc.pid, ()))[:MAX_TABLES])
+    tables = filter(None, map(info_of, list(owners.tables.get(proc.pid, ()))[:MAX_TABLES]))
     return [
         {
             "name": name_text(one["name"]),
@@ -315,6 +306,5 @@ def _tables_of(owners: Owners, proc: Process) -> list[dict[str, Any]]:
             "type": one["type"],
             "access": one["protection"],
         }
-        for one in found
-        if one is not None
+        for one in tables
     ]

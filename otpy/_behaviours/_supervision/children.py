@@ -31,12 +31,11 @@ from otpy._behaviours._machines.supervision import (
 from otpy._behaviours._outcomes import is_of_otpy
 from otpy._behaviours._singleton.standby import MUST_START
 from otpy._behaviours._start import await_end
+from otpy._behaviours._supervision.backoff_origin import check_backoff, has_written_backoff
 from otpy._behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
-from otpy._behaviours._supervision.expected_ends import has_written_backoff
 from otpy._behaviours._supervision.public_ids import public_id
 from otpy._behaviours._supervision.stop_limits import StopLimits, report_late
 from otpy._behaviours._supervision.titles import title_of
-from otpy._behaviours._supervision.unused_backoff import check_backoff
 from otpy._behaviours._ticker import HEALTHY_TICKS, UnfinishedTicks
 from otpy._behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy._behaviours.results import Ignore

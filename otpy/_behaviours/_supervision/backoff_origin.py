@@ -1,11 +1,13 @@
-"""Whether the user expects a permanent child to end normally, as a listener does."""
+"""Whether a child's ``backoff`` comes from the user, or is implied by one of otpy's options."""
 
 from typing import Any
 
 from otpy._behaviours._callback_module import ChildClass
+from otpy._behaviours._supervision.titles import title_of
 from otpy._behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy._runtime._role import Role
 from otpy._runtime.node import Node
+from otpy.terms.errors import BadArgument
 from otpy.terms.values import is_tuple, type_of
 
 
@@ -19,12 +21,12 @@ def has_written_backoff(node: Node, spec: ChildSpec) -> bool:
         return False
     if spec.backoff is not True:
         return True
-    if (cls := class_with_backoff(spec)) is not None:
+    if (cls := _class_with_backoff(spec)) is not None:
         return cls._otpy_has_users_backoff
     return not isinstance(spec, ElectedSpec)
 
 
-def class_with_backoff(spec: ChildSpec) -> type[ChildClass] | None:
+def _class_with_backoff(spec: ChildSpec) -> type[ChildClass] | None:
     """Return the child's class if the child's ``backoff`` is the option of that class."""
     cls: Any = spec.code[0] if is_tuple(spec.code) and spec.code else None
     if issubclass(type_of(cls), type) and issubclass(cls, ChildClass):
@@ -32,3 +34,22 @@ def class_with_backoff(spec: ChildSpec) -> type[ChildClass] | None:
         if spec.backoff == found._otpy_child_options.get("backoff"):
             return found
     return None
+
+
+def check_backoff(spec: ChildSpec) -> None:
+    """Raise ``BadArgument`` if the user wants pauses between the restarts of a temporary child."""
+    if spec.backoff is not None and spec.backoff is not False and _is_explicit(spec):
+        raise BadArgument(
+            f"the child {title_of(spec)} has backoff=, but is never restarted, because its restart "
+            'type is "temporary", which is the default for tasks. To keep it running, give it '
+            'restart="permanent"; otherwise remove backoff='
+        )
+
+
+def _is_explicit(spec: ChildSpec) -> bool:
+    """Return False if ``every=`` has implied the backoff, or a later ``restart=`` overrules it."""
+    cls = _class_with_backoff(spec)
+    if cls is None:
+        return True
+    restart = cls._otpy_child_options.get("restart", cls._otpy_default_restart)
+    return cls._otpy_states_backoff and restart == "temporary"
