@@ -5,9 +5,7 @@ Put ``(TaskSupervisor, {"name": "jobs"})`` in your list of children. Use
 and ``task_supervisor.async_nolink`` return a ``Task``, which you pass to functions such as
 ``task.await_``.
 
-Functions that wait raise ``WouldBlockLoop`` in a coroutine, so write
-``await aio.task_supervisor.async_(...)`` there. The names and guarantees are those of Elixir's
-``Task.Supervisor``.
+The names and guarantees are those of Elixir's ``Task.Supervisor``.
 """
 
 from collections.abc import Callable, Coroutine, Iterable

@@ -91,8 +91,8 @@ class ChildFields(ChildOptions, total=False):
 class ChildSpec(DataClass, frozen=True):
     """A child's specification: how it is started, restarted and stopped.
 
-    You seldom build one yourself. Set the fields as class options, as in
-    ``class Job(GenServer, restart="transient")``, or with ``supervisor.child_spec``.
+    Set the fields as class options, as in ``class Job(GenServer, restart="transient")``, or with
+    ``supervisor.child_spec``.
 
     - ``id`` identifies the child within its supervisor.
     - ``start`` is ``(function, args)``. The function must start a process that is linked to the

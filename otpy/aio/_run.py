@@ -108,9 +108,7 @@ async def attached(node: Node | None = None) -> AsyncGenerator[Pid]:
             pubsub.subscribe("news", "sport")
             message = await aio.receive(str)
 
-    The task becomes a process of ``node``. By default, that is the node of the surrounding process,
-    task or event loop, or else the default node. A task that already is a process stays the same
-    process.
+    The task becomes a process of ``node``. A task that already is a process stays the same process.
 
     An asyncio task that you create in the block acts for the block's process, but cannot receive
     its messages. That task goes on after the block, so cancel it yourself if it should end there.

@@ -39,15 +39,12 @@ To start the shop and its dependencies from your own code, call
 ``application.ensure_all_started("shop")``. ``application.stop("shop")`` stops the tree gracefully,
 and then kills any other process that the application has started.
 
-If the tree's top supervisor gives up after too many restarts, the application ends. Under
-``otpy run``, the whole node then stops, so that your service manager can restart the program. If
-you have started the application from code, its end is only logged. Use
-``application.start("shop", "permanent")`` to stop the node in that case too.
+If the tree's top supervisor gives up, the application ends. Under ``otpy run``, the whole node then
+stops. In your own code, the ``type`` of ``application.start`` decides that.
 
-Each node has its own applications and environments. Functions that start or stop an application
-raise ``WouldBlockLoop`` in a coroutine. A refused request raises ``ApplicationError``, whose
-``reason`` is OTP's. Before a node stops, it stops its applications in the reverse order of their
-start.
+Each node has its own applications and settings. Functions that start or stop an application raise
+``WouldBlockLoop`` in a coroutine. A refused request raises ``ApplicationError``, whose ``reason``
+is OTP's. Before a node stops, it stops its applications in the reverse order of their start.
 """
 
 import inspect

@@ -1,7 +1,7 @@
 """Tables in memory, which all processes of a node read and write directly.
 
-A server handles one request at a time, which makes it a bottleneck for data that everybody reads.
-A table has no such bottleneck, so use tables for caches, rate limits and settings::
+A server is a bottleneck for data that everybody reads, so use tables for caches, rate limits and
+settings::
 
     from otpy import ets, supervisor
     from otpy.ets import Table

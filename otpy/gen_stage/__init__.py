@@ -1,9 +1,7 @@
 """Pipelines of producers and consumers, in which the consumers set the pace.
 
-Each step of a pipeline is a *stage*, a subclass of ``GenStage``. Its ``init`` returns ``Producer``,
-``Consumer`` or ``ProducerConsumer``. A consumer *subscribes* to a producer, and says how many
-items, or *events*, it can take. That number is its *demand*. A producer sends events by returning
-``Emit`` from a callback.
+Each step of a pipeline is a *stage*, a subclass of ``GenStage``. The guide to
+[stages](../stages.md) introduces them.
 
 The names and guarantees are the same as in Elixir's library GenStage.
 
@@ -33,7 +31,7 @@ producer     b.3: 0 open demand, 0 in flight, 10 buffered
 consumer     b.9: 0 open demand, 10 in flight, 0 buffered
 ```
 
-Here all stages wait for the process ``b.9``, the consumer. The words after "which" tell you why:
+The words after "which" tell you why:
 
 - "handles 5 events": its ``handle_events`` is slow or hangs.
 - "was asked for 10 events": the producer emitted fewer events than it was asked for, and never the
@@ -471,9 +469,8 @@ def from_enumerable(
     """Start a producer, linked to the caller, that emits the items of an iterable.
 
     The producer reads an item only when a consumer has asked for it. Once the consumers have
-    handled the last item, the producer ends with "normal". It runs on a thread of its own, because
-    your iterable may block. If the iterable never blocks, you can pass ``green=True`` to save the
-    thread.
+    handled the last item, the producer ends with "normal". It runs on a thread of its own, unless
+    you pass ``green=True`` for an iterable that never blocks.
     """
     current_for_blocking("gen_stage.from_enumerable")
     check_flag("green", green)

@@ -44,8 +44,7 @@ The last argument of a result is an *action* for otpy to carry out, or a list of
 - ``Reply(from_, value)`` answers a call.
 - ``SetStateTimeout(900, "expire")`` delivers a ``StateTimeout`` event after 900 seconds, unless the
   state has changed by then.
-- ``Postpone()`` puts the event aside until the state changes. For example, a connection can
-  postpone requests while it is still connecting.
+- ``Postpone()`` puts the event aside until the state changes.
 
 This module has all results and actions. Import ``Ok`` and ``Reply`` from here too, because the
 classes of the same names in ``otpy`` are for a ``GenServer``. Annotate callbacks with

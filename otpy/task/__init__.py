@@ -56,8 +56,8 @@ supervisor.stop(tree)
 assert gen_server.receive_response(asked) == ("reply", 30)
 ```
 
-In a deploy, the tasks must finish within the server's time to stop. In a durable server, use a
-saved task (``horde.start_task``) instead, which runs again if it is interrupted.
+The tasks must finish within the server's time to stop. In a durable server, use a saved task
+(``horde.start_task``) instead, which runs again if it is interrupted.
 """
 
 from collections.abc import Callable, Collection, Coroutine, Iterable
