@@ -7,7 +7,6 @@ from typing import Any
 
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Process
-from otpy.gen_stage._machine import PartitionDispatcher
 from otpy.gen_stage._producing import ProducingLoop
 from otpy.gen_stage._subscriptions import Downstream, Upstream
 from otpy.terms.pid import Pid
@@ -63,14 +62,13 @@ def _downstream(loop: ProducingLoop, downstream: Downstream) -> dict[str, Any]:
     subscriber = loop.dispatcher.subscribers.get(downstream.subscription.ref)
     credit = 0 if subscriber is None else subscriber.credit
     flight = None if subscriber is None else subscriber.in_flight()
-    has_partitions = isinstance(loop.dispatcher, PartitionDispatcher)
     return {
         "producer": None,
         "consumer": _text(downstream.subscription.pid),
         "open_demand": credit,
         "in_flight": max(0, downstream.options.max_demand - credit) if flight is None else flight,
         "buffered": loop.dispatcher.buffered_for(downstream.subscription.ref),
-        "partition": shown(subscriber.place) if subscriber and has_partitions else None,
+        "partition": None if subscriber is None else loop.dispatcher.place_text(subscriber),
     }
 
 
