@@ -9,12 +9,15 @@ import os
 import re
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 from tests.helpers.releases import CURRENT, LATEST, git, unpack_for_tests
 
 # The name of a logger is public, and stays even if it was also the name of a package.
 DOTTED_NAME = re.compile(r'(?<![lL]ogger\(")(?<!logger=")\botpy(?:\.\w+)+')
+FROM_IMPORT = re.compile(r"from (otpy(?:\.\w+)?) import (\([^)]*\)|.*)")
+IMPORTED_NAME = re.compile(r"(?<!as )\b\w+\b(?! as )")
 # With the seeds of a search, a simulation would exceed the released time limit.
 NOT_INHERITED = ("PYTEST_", "OTPY_SEEDS_TIMES")
 
@@ -25,8 +28,22 @@ def unpack_suite(folder: Path, *paths: str) -> Path:
     files = git("ls-tree", "-r", "--name-only", LATEST, "otpy").decode().split()
     modules = {file.removesuffix(".py").removesuffix("/__init__") for file in files}
     for file in folder.glob("tests/**/*.py"):
-        file.write_text(DOTTED_NAME.sub(lambda name: _moved(name[0], modules), file.read_text()))
+        text = FROM_IMPORT.sub(lambda found: _with_aliases(found, modules), file.read_text())
+        file.write_text(DOTTED_NAME.sub(lambda name: _moved(name[0], modules), text))
     return folder
+
+
+def _with_aliases(statement: re.Match[str], released_modules: set[str]) -> str:
+    """Return an import in which each module that has moved keeps its old name as an alias."""
+    package, names = statement.groups()
+
+    def aliased(name: re.Match[str]) -> str:
+        present = _moved(f"{package}.{name[0]}", released_modules).rpartition(".")[2]
+        if present == name[0] or hasattr(import_module(package), name[0]):
+            return name[0]
+        return f"{present} as {name[0]}"
+
+    return f"from {package} import {IMPORTED_NAME.sub(aliased, names)}"
 
 
 def _moved(name: str, released_modules: set[str]) -> str:
