@@ -42,7 +42,7 @@ from otpy import (
     start_node,
     supervisor,
 )
-from otpy._distribution import handshake
+from otpy._distribution import zeromq
 from otpy.terms.signals import CastSignal
 from otpy.testing import eventually
 
@@ -352,14 +352,15 @@ def send_odd(kind: str, name: str, to: str) -> list[Any]:
 
 def greet_with_more() -> None:
     """From now on say more in the frames with which nodes meet than any version knows."""
-    for name in ("hello", "ack"):
-        greeting = getattr(handshake, name)
+    control, answer = zeromq.ZeroLink.control, zeromq.Wire.answer
 
-        def longer(*args: Any, greeting: Any = greeting, **more: Any) -> bytes:
-            frame: bytes = greeting(*args, **more)
-            fields = msgspec.msgpack.decode(frame[1:])
-            # The current version reads one more field of a hello than the release sends.
-            fields += ["9.0.0", "a later field"]
-            return frame[:1] + msgspec.msgpack.encode(fields)
+    def longer(frame: bytes) -> bytes:
+        if frame[:1] not in (b"H", b"A"):
+            return frame
+        fields = msgspec.msgpack.decode(frame[1:])
+        # The current version reads one more field of a hello than the release sends.
+        fields += ["9.0.0", "a later field"]
+        return frame[:1] + msgspec.msgpack.encode(fields)
 
-        setattr(handshake, name, longer)
+    zeromq.ZeroLink.control = lambda link, frame: control(link, longer(frame))
+    zeromq.Wire.answer = lambda wire, rid, frame: answer(wire, rid, longer(frame))
