@@ -28,7 +28,16 @@ from otpy.terms.texts import shown, suggestion
 from otpy.terms.values import all_in_seconds, is_mapping
 
 # The options that only otpy itself and its tests may set.
-INTERNAL = ("base_name", "inspects", "is_apart", "is_service", "listing", "seeks_port", "timings")
+INTERNAL = (
+    "base_name",
+    "ignores_cluster",
+    "inspects",
+    "is_apart",
+    "is_service",
+    "listing",
+    "seeks_port",
+    "timings",
+)
 
 
 class NodeOptions(MeshOptions, frozen=True, kw_only=True):

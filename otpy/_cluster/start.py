@@ -236,6 +236,7 @@ def start_global_names(node: Node, mesh: Mesh, options: NodeOptions, folder: Fol
     role = node.own(Role)
     role.is_service |= options.is_service
     role.is_apart = options.is_apart
+    role.ignores_cluster = options.ignores_cluster
     if mesh.listing is not None:
         role.database, role.cluster_name = options.cluster, options.cluster_name
     global_.start(

@@ -90,6 +90,12 @@ def cluster_options(
     }
 
 
+def spans_hosts(cluster: str) -> bool:
+    """Return whether a value of the variable says that the program runs on several hosts."""
+    setting = trimmed(cluster).strip("'\"").lower()
+    return bool(setting) and not setting.startswith("sqlite")
+
+
 def is_none(cluster: object) -> bool:
     """Return whether the setting declares that the hosts cannot connect."""
     return isinstance(cluster, str) and trimmed(cluster).strip("'\"").lower() == "none"

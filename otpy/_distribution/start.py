@@ -1,6 +1,7 @@
 """Starting the mesh of a node."""
 
 import ipaddress
+import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 # Loaded for the callers of other nodes: a node runs a function only if it has loaded its module.
 from otpy import rpc as _rpc  # noqa: F401  # pyright: ignore[reportUnusedImport]
-from otpy._distribution._listing import Listing
+from otpy._distribution._listing import CLUSTER_VARIABLE, Listing, spans_hosts
 from otpy._distribution._machines.dialing import AutoConnect, bare, check_port
 from otpy._distribution._unlisted import Unlisted
 from otpy._distribution.cookie import (
@@ -77,9 +78,10 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
     timings: Timings = msgspec.field(default_factory=Timings)
     is_service: bool = False  # whether the node starts as a service or as a script: see ``Role``
     seeks_port: bool = False  # whether to take the first free port from ``port`` upward
-    # ``joining`` derives these two from ``cluster``.
+    # ``joining`` derives these three from ``cluster``.
     listing: Listing | None = None
     is_apart: bool = False
+    ignores_cluster: bool = False
 
     def checked(self, name: str) -> Self:
         """Return the checked options, completed for a node called ``name``. Opens nothing.
@@ -172,7 +174,9 @@ def joining[Options: "MeshOptions"](
     is closed.
     """
     if options.cluster is None:
-        return nullcontext((name, options))
+        is_local = options.discovery is None and options.network is None
+        ignores = is_local and spans_hosts(os.environ.get(CLUSTER_VARIABLE, ""))
+        return nullcontext((name, replace(options, ignores_cluster=ignores)))
     setting = import_module("otpy._joining.setting")
     applied: AbstractContextManager[tuple[str, Options]] = setting.applied(name, options, seconds)
     return applied

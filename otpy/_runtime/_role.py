@@ -15,6 +15,7 @@ class Role:
         # missing connection matters from then on.
         self.is_service = False
         self.is_apart = False  # True if the node was started with ``cluster="none"``
+        self.ignores_cluster = False  # True if ``OTPY_CLUSTER`` means hosts that it cannot find
         self.is_test = False  # True for the node of a test, which has no other copies
         # The URL of ``cluster=``, or its function, if that leads to PostgreSQL or MySQL.
         self.database: Any = None

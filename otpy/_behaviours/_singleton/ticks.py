@@ -63,6 +63,11 @@ def check_ticks(node: Node, kind: Any, name: Any, around: Term | None) -> None:
             'would run it. Make it a Leader with election=election.in_database("NAME", url). If it '
             "should run once on each host, use election=Global(...) instead"
         )
+    if role.ignores_cluster:
+        raise BadArgument(
+            f"{subject}, but {node.name} was started without the value of OTPY_CLUSTER, so each "
+            'host would run it. Pass cluster=os.environ["OTPY_CLUSTER"] to start_node'
+        )
     is_alone = node.router is None and "global" in node.name_services
     if is_alone and not (role.is_test or node.simulated):
         raise BadArgument(

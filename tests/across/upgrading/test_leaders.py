@@ -68,6 +68,19 @@ def test_a_ticking_global_server_needs_a_mesh(release):
     release.runs(script.format('start_node("shop@127.0.0.1")', ""))
 
 
+@step("ticks-beside-cluster", error="was started without the value of OTPY_CLUSTER")
+def test_a_ticking_global_server_does_not_ignore_the_clusters_database(release, postgres):
+    start = 'start_node("shop@127.0.0.1", cookie=os.environ["OTPY_COOKIE"]{})'
+    block = (
+        f"import os\nwith {start} as node, node.attached():\n    supervisor.start_link(children)"
+    )
+    release.variables |= postgres.cluster()
+    release.breaks(job() + block.format(""))
+    release.runs(job() + block.format(', cluster=os.environ["OTPY_CLUSTER"]'))
+    release.runs(job() + block.format(", discovery=[]"))
+    release.runs(job() + block.format(""), OTPY_CLUSTER="sqlite:///shop.db")
+
+
 @step("name-of-another-class", error="would never run")
 @pytest.mark.full_run
 def test_a_renamed_class_stands_by_only_with_its_former_name(release):
