@@ -205,7 +205,7 @@ def test_a_server_that_saves_its_state_runs_in_a_horde(release, remedy):
 
 @step(
     "wrong-kind-of-name",
-    error=("NotRegistered", "a cast to ... cannot arrive"),
+    error="so use that instead of the class",
     warning="a cast to ... was dropped",
 )
 def test_a_cast_uses_the_kind_of_name_that_the_server_has(release):
