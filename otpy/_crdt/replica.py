@@ -4,7 +4,7 @@ from typing import Any
 
 from otpy import process
 from otpy._crdt._machines.exchange import Discover, Effects, Exchange, Send, SendChanges
-from otpy._crdt._machines.messages import Message, Received, in_steps, packing, reading
+from otpy._crdt._machines.messages import Message, Received, packed, read
 from otpy._crdt._machines.replicated_map import Key
 from otpy._runtime._role import Role
 from otpy._runtime.connections import NodeExited
@@ -19,6 +19,7 @@ from otpy.terms.reasons import NOCONNECTION, is_word
 TAG = "horde"  # the first part of each message between replicas
 # Seconds between two exchanges of the vectors that say which changes each replica has seen.
 EXCHANGE_INTERVAL = 1.0
+TICK_MESSAGE = ("$tick",)
 
 
 class Replica:
@@ -92,7 +93,7 @@ class Replica:
         return []
 
     def _receive(self, body: Any, now: float) -> list[Key]:
-        message = in_steps(reading(body), yield_between_steps)
+        message = read(body, yield_between_steps)
         connections = self.me.node.connections
         if message is None or message.pid.node in connections.hidden:
             return []
@@ -137,8 +138,7 @@ class Replica:
                         process.demonitor(ref, flush=True)
 
     def _answer(self, answer: SendChanges) -> None:
-        steps = packing(self.me.pid, answer.changes, True)
-        self._send(answer.pid, in_steps(steps, yield_between_steps))
+        self._send(answer.pid, packed(self.me.pid, answer.changes, True, yield_between_steps))
 
     def _greet(self, node: str) -> None:
         if not self.me.node.connections.is_otpy(node):
@@ -157,9 +157,6 @@ class Replica:
 
     def _send(self, to: Pid | At, message: Message) -> None:
         process.send(to, (TAG, message.to_tuple()))
-
-
-TICK_MESSAGE = ("$tick",)
 
 
 def yield_between_steps() -> None:

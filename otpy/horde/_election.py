@@ -72,15 +72,14 @@ class HordeStore(Store[bool]):
         self.election = election
         self.pid = pid
         self.now = now
+        self.key = election.registry, (ELECTION, election.name)
 
     def acquire(self, session: bool | None, timeout: float) -> Acquired[bool] | Taken[bool]:
         sent = self.now()
         if self.election.leads() is None:
-            key = (self.election.registry, (ELECTION, self.election.name))
-            registry.register_name(key, self.pid)
-        return (
-            Acquired(sent, None, True) if self.election.leads() == self.pid else Taken(RETRY_PAUSE)
-        )
+            registry.register_name(self.key, self.pid)
+        has_won = self.election.leads() == self.pid
+        return Acquired(sent, None, True) if has_won else Taken(RETRY_PAUSE)
 
     def renew(self, session: bool, timeout: float) -> float | Lost:
         sent = self.now()
@@ -90,9 +89,8 @@ class HordeStore(Store[bool]):
         return Lost("key_gone" if holder is None else "other_holder")
 
     def release(self, session: bool, timeout: float) -> None:
-        key = (self.election.registry, (ELECTION, self.election.name))
         try:
-            registry._release_name(key, self.pid)
+            registry._release_name(self.key, self.pid)
         except NotRegistered:
             pass  # the registry has ended, and its keys with it
 

@@ -46,14 +46,14 @@ from otpy._behaviours.child_spec import AnyOptions, ChildSpec, check_keys, keywo
 from otpy._crdt.values import stored_key
 from otpy._distribution.codec import DecodeError, decode
 from otpy._runtime._current import current, current_for_blocking
-from otpy._runtime.arguments import check_flag, check_timeout
+from otpy._runtime.arguments import check_flag, check_seconds, check_timeout
 from otpy._runtime.node import Node
 from otpy._runtime.signatures import signature
 from otpy._stores.address import Url
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
 from otpy.horde._api.elixir_options import check_members, check_ported
-from otpy.horde._children._machines.entries import FINAL, claim
+from otpy.horde._children._machines.entries import FINAL, Entry, claim
 from otpy.horde._children.choosing import Function as Choose
 from otpy.horde._children.member import Name, Options
 from otpy.horde._children.runner import handed_over
@@ -66,6 +66,7 @@ from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing.addresses import GATEWAY, start_on_demand
 from otpy.horde._storage.table import FrameworkStore, table_at
 from otpy.horde._storage.turns import STORE_CONCURRENCY
+from otpy.horde._tasks.options import checked_time_limit
 from otpy.horde._tools.questions import add_questions
 from otpy.terms._nesting import check_depth
 from otpy.terms.backoff import BackoffOption, backoff_of
@@ -74,7 +75,7 @@ from otpy.terms.errors import BadArgument, CallTimeout, ChildError, with_request
 from otpy.terms.names import Via, local_key, quorum_of
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import ByName, Seconds, all_in_seconds, in_seconds, is_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, all_in_seconds, in_seconds, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
 Store = Url | PurePath | FrameworkStore
@@ -175,8 +176,6 @@ def start_link(
     if the name is taken on this node. In a coroutine it raises ``WouldBlockLoop``.
     """
     max_seconds = in_seconds(max_seconds)
-    takeover_after = in_seconds(takeover_after)
-    net_ticktime = in_seconds(net_ticktime)
     me = current_for_blocking("horde.dynamic_supervisor.start_link")
     if strategy != "one_for_one":
         raise wrong_flag("invalid_strategy", strategy, "the strategy one_for_one")
@@ -185,8 +184,6 @@ def start_link(
     check_intensity(max_restarts, max_seconds)
     if max_children is not None and not is_whole(max_children, 0):
         raise BadArgument(f"max_children={shown(max_children)}; expected an int from 0 up, or None")
-    if not is_seconds(takeover_after):
-        raise BadArgument(f"takeover_after={shown(takeover_after)}; expected seconds")
     if process_redistribution not in ("passive", "active"):
         raise BadArgument(
             f"process_redistribution={shown(process_redistribution)}; expected passive or active"
@@ -197,49 +194,36 @@ def start_link(
         )
     if quorum is not None and not isinstance(quorum_of(quorum), tuple):
         raise BadArgument(f"quorum={shown(quorum)}; expected a list of node names")
-    if not is_seconds(net_ticktime):
-        raise BadArgument(f"net_ticktime={shown(net_ticktime)}; expected seconds")
     backoff_of(backoff)
-    idle = in_seconds(idle_timeout)
-    interval = in_seconds(save_interval)
-    if idle is not None and not (is_seconds(idle) and idle > 0):
-        raise BadArgument(f"idle_timeout={shown(idle_timeout)}; expected seconds above 0, or None")
-    if interval is not None and not is_seconds(interval):
-        raise BadArgument(f"save_interval={shown(save_interval)}; expected seconds, or None")
+    if save_interval is not None:
+        save_interval = check_seconds("save_interval", save_interval)
     check_flag("recover_keys", recover_keys)
     check_flag("share_saves", share_saves)
     check_flag("check_rows", check_rows)
     check_flag("limit_moves", limit_moves)
     check_flag("distribute_moves", distribute_moves)
-    hand_off = in_seconds(hand_off_timeout)
-    if hand_off is not None and not (is_seconds(hand_off) and hand_off > 0):
-        raise BadArgument(
-            f"hand_off_timeout={shown(hand_off_timeout)}; expected seconds above 0, or None"
-        )
-    if not is_whole(store_concurrency, 1):
-        raise BadArgument(f"store_concurrency={shown(store_concurrency)}; expected an int above 0")
-    if max_running_keys is not None and not is_whole(max_running_keys, 1):
-        raise BadArgument(f"max_running_keys={shown(max_running_keys)}; expected an int above 0")
-    if not is_whole(max_running_tasks, 1):
-        raise BadArgument(f"max_running_tasks={shown(max_running_tasks)}; expected an int above 0")
+    _check_count("store_concurrency", store_concurrency)
+    _check_count("max_running_tasks", max_running_tasks)
+    if max_running_keys is not None:
+        _check_count("max_running_keys", max_running_keys)
     options = Options(
         name=name,
         max_restarts=max_restarts,
         max_seconds=max_seconds,
         max_children=max_children,
-        takeover_after=takeover_after,
+        takeover_after=check_seconds("takeover_after", takeover_after),
         redistribution=process_redistribution,
         distribution=distribution,
         quorum=None if quorum is None else tuple(quorum),
-        net_ticktime=net_ticktime,
+        net_ticktime=check_seconds("net_ticktime", net_ticktime),
         backoff=backoff,
         limit_moves=limit_moves,
         distribute_moves=distribute_moves,
-        hand_off_timeout=hand_off,
+        hand_off_timeout=checked_time_limit("hand_off_timeout", hand_off_timeout),
     )
     key_options = KeyOptions(
-        idle_timeout=idle,
-        save_interval=interval,
+        idle_timeout=checked_time_limit("idle_timeout", idle_timeout),
+        save_interval=save_interval,
         share_saves=share_saves,
         table=None if store is ... else table_at(store, local_key(name)),
         store_concurrency=store_concurrency,
@@ -252,6 +236,11 @@ def start_link(
     if store is not ...:
         add_questions(me.node)
     return gen_server.start_link(HordeServer, (options, key_options), name=name)
+
+
+def _check_count(option: str, value: object) -> None:
+    if not is_whole(value, 1):
+        raise BadArgument(f"{option}={shown(value)}; expected an int above 0")
 
 
 def _check_store(store: object) -> None:
@@ -525,19 +514,23 @@ def failing_children(horde: Name) -> list[FailingChild]:
 
     The list covers all nodes. It comes from what this node knows, so the function does not wait.
     """
-    children = find(current().node, horde).children
+    found = find(current().node, horde)
     rows: list[FailingChild] = []
-    for key in list(children.failing):
-        entry = children.entry(key)
+    for key in list(found.children.failing):
+        entry = found.children.entry(key)
         if entry is None or entry.state in FINAL:
             continue
-        try:
-            spec: ChildSpec | None = decode(children.spec(key, entry))
-        except DecodeError:
-            spec = None
         reason = entry.facts.failure or "it crashed too often"
-        rows.append(FailingChild(key, spec, reason, entry.state == "given_up"))
+        rows.append(FailingChild(key, _spec(found, key, entry), reason, entry.state == "given_up"))
     return rows
+
+
+def _spec(found: LocalHorde, key: Any, entry: Entry) -> ChildSpec | None:
+    try:
+        spec: ChildSpec = decode(found.children.spec(key, entry))
+    except DecodeError:  # this node has not imported the child's module
+        return None
+    return spec
 
 
 def which_children(horde: Name) -> list[ChildInfo]:
@@ -570,14 +563,12 @@ def _with_entries(found: LocalHorde) -> list[ChildInfo]:
     """Return a row for each child in the replicated map, which lacks the servers of most keys."""
     rows: list[ChildInfo] = []
     for key, (_, entry) in list(found.children.entries.items()):
-        if entry.state in ("ending", "ended"):
+        if entry.state in FINAL:
             continue
         pid = entry.pid
         if entry.state == "assigned" and entry.facts.failure is None and entry.was_lost:
             pid = found.children.last_pid.get(key)
-        try:
-            spec: ChildSpec = decode(found.children.spec(key, entry))
-        except DecodeError:  # this node has not imported the child's module
+        if (spec := _spec(found, key, entry)) is None:
             rows.append(ChildInfo("undefined", pid, "worker", "dynamic"))
         else:
             rows.append(ChildInfo("undefined", pid, spec.type, spec.code))
@@ -654,9 +645,8 @@ def redistribute(horde: Name) -> None:
 
 def stop(horde: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop this node's part of a horde. The children of this node move to the other nodes."""
-    timeout = in_seconds(timeout)
     current_for_blocking("horde.dynamic_supervisor.stop")
-    gen_server.stop(horde, reason, timeout)
+    gen_server.stop(horde, reason, in_seconds(timeout))
 
 
 __all__ = [

@@ -31,6 +31,7 @@ and ``keys`` leave the entry out, and neither listeners nor ``resolve`` hear of 
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Literal, Required, TypedDict
 
 from otpy import gen_server, process
@@ -39,14 +40,12 @@ from otpy._crdt.values import loaded, stored, stored_key
 from otpy._distribution.codec import DecodeError
 from otpy._runtime._current import current, current_for_blocking
 from otpy._runtime.arguments import check_function
-from otpy._runtime.node import Node
 from otpy.horde._api.elixir_options import check_members, check_ported
 from otpy.horde._children._machines.entries import claim
 from otpy.horde._children.local_child import ChildName, local_child_of
 from otpy.horde._registry.server import (
     LocalRegistry,
     Name,
-    Registries,
     RegistryServer,
     Resolve,
     find,
@@ -189,9 +188,8 @@ def _options(name: Any, keys: Any, listeners: Any, meta: Any, resolve: Any) -> d
 
 def stop(registry: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop this node's part of a registry. The processes stay registered on the other nodes."""
-    timeout = in_seconds(timeout)
     current_for_blocking("horde.registry.stop")
-    gen_server.stop(registry, reason, timeout)
+    gen_server.stop(registry, reason, in_seconds(timeout))
 
 
 # Registering.
@@ -207,22 +205,15 @@ def register(registry: Name, key: Any, value: Any) -> Pid:
     ``BadArgument`` or ``NotSendable`` for a bad key or value, and ``NotRegistered`` for an unknown
     registry. In Elixir, this is ``Horde.Registry.register/3``.
     """
-    node = current().node
-    registries, found = find(node, registry)
-    holder = _register(node, registries, found, key, value, current().pid)
+    found = find(registry)
+    holder = _register(found, key, value, current().pid)
     if holder is not None:
         raise AlreadyRegistered(key, holder)
     return found.pid
 
 
 def _register(
-    node: Node,
-    registries: Registries,
-    found: LocalRegistry,
-    key: Any,
-    value: Any,
-    pid: Pid,
-    via: bool = False,
+    found: LocalRegistry, key: Any, value: Any, pid: Pid, via: bool = False
 ) -> Pid | None:
     """Register a process. Return None if that worked, and otherwise the key's holder.
 
@@ -233,14 +224,15 @@ def _register(
     kept = stored(value)
     local = local_child_of(current())
     if local is None or not local.starting or is_election(key):
-        return _put(node, registries, found, made, kept, pid, 0)
+        return _put(found, made, kept, pid, 0)
     registry = local_key(found.name)
     name = ChildName(registry, made, claim(registry, made), via)
     holder: Pid | None
     if local.index.is_reserved(name.claim, local.key):
-        holder = registries.whereis(node, registry, made) or local.index.me
+        record = found.record(made)
+        holder = local.index.me if record is None else record[0]
     else:
-        holder = _put(node, registries, found, made, kept, pid, local.name_epoch)
+        holder = _put(found, made, kept, pid, local.name_epoch)
     if holder is not None:
         local.refused = name
     elif name not in local.names:
@@ -248,20 +240,11 @@ def _register(
     return holder
 
 
-def _put(
-    node: Node,
-    registries: Registries,
-    found: LocalRegistry,
-    key: Any,
-    value: Any,
-    pid: Pid,
-    epoch: int,
-) -> Pid | None:
-    with found.replica.lock:
-        holder = found.names.register(
-            key, pid, value, lambda other: registries.deaths.reaches(node, other), epoch
-        )
-    found.changed(node)
+def _put(found: LocalRegistry, key: Any, value: Any, pid: Pid, epoch: int) -> Pid | None:
+    reaches = partial(found.deaths.reaches, found.node)
+    with found.replica.lock:  # ``changing`` would take too long for a call this frequent
+        holder = found.names.register(key, pid, value, reaches, epoch)
+    found.ended.wake(found.node)
     return holder
 
 
@@ -291,17 +274,14 @@ def update_value(
     """
     check_function("horde.registry.update_value", callback)
     me = current()
-    _, found = find(me.node, registry)
     held = [value for pid, value in lookup(registry, key) if pid == me.pid]
     if not held:
         raise NotRegistered(f"{me.pid!r} has not registered {shown(key)} in {shown(registry)}")
     new = callback(held[0])
     kept = stored(new)
-    with found.replica.lock:
-        changed = found.names.update(stored_key(key), me.pid, kept)
-    if not changed:
-        raise NotRegistered(f"{me.pid!r} has lost {shown(key)} in {shown(registry)}")
-    found.changed(me.node)
+    with find(registry).changing() as names:
+        if not names.update(stored_key(key), me.pid, kept):
+            raise NotRegistered(f"{me.pid!r} has lost {shown(key)} in {shown(registry)}")
     return new, held[0]
 
 
@@ -317,10 +297,9 @@ def lookup(registry: Name | Via, key: Any = MISSING) -> list[Entry]:
     name: Any = registry
     if isinstance(registry, Via):
         name, key = _via(registry.key)[:2]
-    node = current().node
-    registries, found = find(node, name)
+    found = find(name)
     record = found.names.records.get(key if type(key) is str else stored_key(key))
-    if record is None or not registries.deaths.reaches(node, record[0]):
+    if record is None or not found.deaths.reaches(found.node, record[0]):
         return []
     value = record[1]
     return [(record[0], loaded(value) if type(value) is tuple else value)]
@@ -330,9 +309,8 @@ def keys(registry: Name, pid: Pid) -> list[Any]:
     """Return the keys of a process of any node: ``Horde.Registry.keys/2``."""
     if not isinstance(pid, Pid):
         raise BadArgument(f"horde.registry.keys: {shown(pid)}; expected a Pid")
-    node = current().node
-    registries, found = find(node, registry)
-    if not registries.deaths.reaches(node, pid):
+    found = find(registry)
+    if not found.deaths.reaches(found.node, pid):
         return []
     with found.replica.lock:
         held = found.names.keys_of(pid)
@@ -364,7 +342,7 @@ def count_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ())
 
 def count(registry: Name) -> int:
     """Return the number of keys of all nodes within reach: ``Horde.Registry.count/1``."""
-    return sum(1 for _ in _records(registry))
+    return sum(1 for _ in _records(find(registry)))
 
 
 def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[Any]]]) -> list[Any]:
@@ -374,9 +352,9 @@ def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[A
     left out, unless the clauses do not use that part. ``Horde.Registry.select/2``.
     """
     made = clauses("horde.registry.select", spec, 3, 3)
-    _, found = find(current().node, registry)
+    found = find(registry)
     results: list[Any] = []
-    for key, pid, value in _records(registry):
+    for key, pid, value in _records(found):
         record = (_readable(found, key, key), pid, _readable(found, key, value))
         whole = record[0] is not MISSING and record[2] is not MISSING
         results += selected(made, record) if whole else _selected_in_part(made, record)
@@ -394,11 +372,9 @@ def _selected_in_part(made: list[Clause], record: tuple[Any, Pid, Any]) -> tuple
     return ()
 
 
-def _records(registry: Name) -> Iterator[tuple[Any, Pid, Any]]:
-    node = current().node
-    registries, found = find(node, registry)
+def _records(found: LocalRegistry) -> Iterator[tuple[Any, Pid, Any]]:
     for key, (pid, value, _) in found.names.records.copy().items():
-        if registries.deaths.reaches(node, pid):
+        if found.deaths.reaches(found.node, pid):
             yield key, pid, value
 
 
@@ -418,7 +394,7 @@ def dispatch(registry: Name, key: Any, fn: CalledForEffect[Callable[[list[Entry]
 
 def meta(registry: Name, key: Any) -> Any:
     """Return the registry's metadata of ``key``. Raises ``NotRegistered`` if there is none."""
-    found = find(current().node, registry)[1].names.meta.get(stored_key(key))
+    found = find(registry).names.meta.get(stored_key(key))
     if found is None:
         raise NotRegistered(f"the registry {shown(registry)} has no metadata {shown(key)}")
     return loaded(found[0])
@@ -430,22 +406,16 @@ def put_meta(registry: Name, key: Any, value: Any) -> None:
     If two nodes set the same key while they cannot reach each other, the later value wins. The
     clocks of the two nodes decide which value is later.
     """
-    node = current().node
-    _, found = find(node, registry)
     made = stored_key(key)
     kept = stored(value)
-    with found.replica.lock:
-        found.names.put_meta(made, kept, node.clock.wall())
-    found.changed(node)
+    with find(registry).changing() as names:
+        names.put_meta(made, kept, current().node.clock.wall())
 
 
 def delete_meta(registry: Name, key: Any) -> None:
     """Remove metadata, if there is any: ``Horde.Registry.delete_meta/2``."""
-    node = current().node
-    _, found = find(node, registry)
-    with found.replica.lock:
-        found.names.delete_meta(stored_key(key))
-    found.changed(node)
+    with find(registry).changing() as names:
+        names.delete_meta(stored_key(key))
 
 
 # Names: ``Via(horde.registry, (name, key))`` or ``Via(horde.registry, (name, key, value))``.
@@ -464,9 +434,7 @@ def register_name(name: tuple[Any, ...], pid: Pid) -> bool:
     registry, key, value = _via(name)
     if not isinstance(pid, Pid):
         raise BadArgument(f"register_name({shown(name)}, {shown(pid)}): expected a Pid")
-    node = current().node
-    registries, found = find(node, registry)
-    return _register(node, registries, found, key, value, pid, via=True) is None
+    return _register(find(registry), key, value, pid, via=True) is None
 
 
 def unregister_name(name: tuple[Any, ...]) -> None:
@@ -477,20 +445,17 @@ def unregister_name(name: tuple[Any, ...]) -> None:
 def _release_name(name: tuple[Any, ...], pid: Pid) -> None:
     """Remove the key if ``pid`` has it, for code that registered another process."""
     registry, key, _ = _via(name)
-    node = current().node
-    _, found = find(node, registry)
+    found = find(registry)
     with found.replica.lock:
         found.names.unregister(stored_key(key), pid)
-    found.changed(node)
+    found.ended.wake(found.node)
 
 
 def whereis_name(name: tuple[Any, ...]) -> Pid | None:
     """Return the process that has the key, or None."""
     registry, key, _ = _via(name)
-    node = current().node
-    registries, found = find(node, registry)
-    record = found.names.records.get(stored_key(key))
-    return record[0] if record is not None and registries.deaths.reaches(node, record[0]) else None
+    record = find(registry).record(stored_key(key))
+    return None if record is None else record[0]
 
 
 def send(name: tuple[Any, ...], message: Any) -> Pid:

@@ -123,13 +123,12 @@ class PresenceLoop(Loop):
         super().answer_starter(ok, value)
 
     def _attach(self) -> None:
-        wait = find(self.proc.node, self.tracker)[1].attach(self.proc.pid)
+        wait = find(self.proc.node, self.tracker).attach(self.proc.pid)
         if wait:
             process.send_after(self.proc.pid, ATTACH, wait)
 
     @handles_message
     def handle(self, item: Any) -> Any:
-        """Handle one item of the mailbox."""
         if item is ATTACH:
             self._attach()
             return None
@@ -344,7 +343,7 @@ def untrack(presence: Name, pid: Pid, topic: Any = ALL, key: Any = ALL) -> None:
 
 def _tracker(what: str, presence: Name, pid: Any, topic: Any, key: Any) -> Tracker:
     node = current().node
-    tracker = find(node, presence)[1]
+    tracker = find(node, presence)
     if not isinstance(pid, Pid) or not node.is_here(pid):
         raise BadArgument(f"presence.{what}: {shown(pid)}; expected a process of {node.name}")
     _check_topic(what, topic)
@@ -377,10 +376,10 @@ def list_(presence: Name, topic: str) -> dict[Key, Any]:
     invalid argument. In Elixir, this is ``Phoenix.Presence.list/2``.
     """
     _check_topic("list_", topic)
-    trackers, tracker = find(current().node, presence)
+    tracker = find(current().node, presence)
     found: dict[Key, Any] = {}
     for key, metas in tracker.presences.topics.get(topic, {}).copy().items():
-        living = _living(trackers, tracker, topic, key, metas)
+        living = _living(tracker, topic, key, metas)
         if living:
             found[key] = {"metas": [meta for _, meta in living]}
     return tracker.fetch(topic, found)
@@ -393,17 +392,15 @@ def get_by_key(presence: Name, topic: str, key: Key) -> list[tuple[Pid, Any]]:
     """
     _check_topic("get_by_key", topic)
     _check_key("get_by_key", key)
-    trackers, tracker = find(current().node, presence)
+    tracker = find(current().node, presence)
     metas = tracker.presences.topics.get(topic, {}).get(key, {})
-    return _living(trackers, tracker, topic, key, metas)
+    return _living(tracker, topic, key, metas)
 
 
-def _living(
-    trackers: Trackers, tracker: Tracker, topic: str, key: Key, metas: dict[Pid, Any]
-) -> list[tuple[Pid, Any]]:
+def _living(tracker: Tracker, topic: str, key: Key, metas: dict[Pid, Any]) -> list[tuple[Pid, Any]]:
     """Return the processes that are not known to have ended, with their metadata, sorted."""
     node = tracker.node
-    procs, dead_pids = node.procs, trackers.deaths.pids
+    procs, dead_pids = node.procs, tracker.deaths.pids
     living: list[tuple[Pid, Any]] = []
     for pid, meta in list(metas.items()):
         if pid in procs or not (pid in dead_pids or node.is_here(pid)):

@@ -17,7 +17,7 @@ entries, so that others can use the tracker between them.
 from collections.abc import Generator, Iterable
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -32,9 +32,8 @@ ABSENCE_TIMEOUT = 600.0
 FORGOTTEN_AT_ONCE = 1000  # entries that ``forget`` deletes at most; one message names them all
 ENTRIES_AT_ONCE = 200  # entries that are handled in a few milliseconds
 Incarnation = tuple[int, int]  # when a node started, and its random bits
-Row = tuple[Pid, Any, int]  # process, stored metadata, 0: ``replica_messages`` packs such rows
-T = TypeVar("T")
-Steps = Generator[None, None, T]
+Row = tuple[Pid, Any, int]  # process, stored metadata, 0: a replica packs such rows into blocks
+type Steps[T] = Generator[None, None, T]
 Diff = dict[str, tuple[list[tuple[str | int, Any]], list[tuple[str | int, Any]]]]
 
 

@@ -9,8 +9,9 @@ read and written while it restarts.
 """
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy import process
 from otpy._behaviours._ended import Ended
@@ -27,7 +28,6 @@ from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
 from otpy._runtime.process_state import Process
 from otpy._runtime.unreadable import Unread
-from otpy._system.thread_locks import RLock
 from otpy.presence._machine import Diff, Presences, Steps
 from otpy.terms.errors import NotRegistered
 from otpy.terms.messages import NodeUp
@@ -37,23 +37,20 @@ from otpy.terms.reasons import is_shutdown
 from otpy.terms.signals import Signal
 from otpy.terms.texts import shown
 
-T = TypeVar("T")
 LOG = logger("otpy.horde")
 Name = str | type
 Fetch = Callable[[str, dict[Any, Any]], dict[Any, Any]]
-HANDLE_DIFF_INTERVAL = 3.0  # seconds between two starts of it; a supervisor allows 3 in 5 s
+HANDLE_DIFF_INTERVAL = 3.0  # seconds between two starts; a supervisor allows 3 in 5 s
 ENDED_AT_ONCE = 200  # ended processes that are removed before other processes run
 CHANGED = ("$changed",)  # a message to the server: processes have written entries
 GRACE_DUE = ("$look",)  # a message to the server: a grace period may be over
 
 
+@dataclass(frozen=True, slots=True, repr=False)
 class Changed:
     """The message to the process that runs ``handle_diff``. The metadata is in its stored form."""
 
-    __slots__ = ("diff",)
-
-    def __init__(self, diff: Diff) -> None:
-        self.diff = diff
+    diff: Diff
 
 
 class Tracker:
@@ -63,9 +60,9 @@ class Tracker:
         self.name = name
         self.fetch = fetch
         self.node = me.node
-        self.lock = RLock()
+        self.deaths = me.node.own(Trackers).deaths
         self.replica = Replica(me, local_key(name))
-        self.replica.lock = self.lock
+        self.lock = self.replica.lock
         self.presences = Presences(self.replica.map)
         self.running = False  # True from the first start to a graceful stop, also during a restart
         self.ended = Ended(me.pid, CHANGED)
@@ -87,7 +84,7 @@ class Tracker:
                 self.replica = Replica(me, local_key(self.name))
                 self.replica.lock = self.lock
                 self.replica.map = self.replica.exchange.map = held
-            self.ended = Ended(me.pid, CHANGED)  # who ends from now on is noted
+            self.ended = Ended(me.pid, CHANGED)  # notes the processes that end from now on
             self.running = True
             for pid in list(self.presences.held):
                 if pid not in self.node.procs:
@@ -106,7 +103,7 @@ class Tracker:
         topic, key, pid = entry
         return cause_of(self.presences.topics.get(topic, {}).get(key, {}).get(pid))
 
-    def work(self, steps: Steps[T]) -> T:
+    def work[T](self, steps: Steps[T]) -> T:
         """Carry out work of the machine, as the server; between two steps other processes run."""
         while True:
             with self.lock:
@@ -153,13 +150,12 @@ class Trackers:
         return [signal for tracker in found for signal in tracker.ended.note(pid)]
 
 
-def find(node: Node, name: Name) -> tuple[Trackers, Tracker]:
+def find(node: Node, name: Name) -> Tracker:
     """Return the tracker with this name. Raises ``NotRegistered``."""
-    trackers = node.own(Trackers)
-    found = trackers.table.get(name if type(name) is str else local_key(name))
+    found = node.own(Trackers).table.get(name if type(name) is str else local_key(name))
     if found is None or not found.running:
         raise NotRegistered(f"unknown presence: {shown(name)}")
-    return trackers, found
+    return found
 
 
 class State:

@@ -440,10 +440,9 @@ def test_names_of_a_killed_node_are_removed_when_it_is_back(sim):
 
 
 def _table(name):
-    from otpy._runtime._current import current
     from otpy.horde._registry.server import find
 
-    return find(current().node, name)[1]
+    return find(name)
 
 
 def test_a_registry_that_restarts_gets_the_names_from_the_others(sim):

@@ -62,7 +62,7 @@ def kill_tracker():
 
 def trackers():
     """Return how many trackers are within reach."""
-    return 1 + len(find(current().node, Users)[1].replica.exchange.peers)
+    return 1 + len(find(current().node, Users).replica.exchange.peers)
 
 
 def disconnect(other):

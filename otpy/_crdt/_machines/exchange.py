@@ -60,7 +60,7 @@ class Send:
 
 @dataclass(slots=True)
 class SendChanges:
-    """Send ``packing(me, changes, True)`` to a replica. It may take many steps to make."""
+    """Send ``packed(me, changes, True)`` to a replica. Packing a large map takes a while."""
 
     pid: Pid
     changes: Changes
@@ -250,7 +250,7 @@ class Exchange:
         """Send a peer what it lacks, unless that is on its way; ask it for what is lacking here."""
         vector = self.map.vector
         effects: Effects = []
-        lacking = any(number > self.map.seen(one) for one, number in peer.seen.items())
+        lacking = not self._has_seen(peer.seen)
         if lacking and (peer.sent_vector != vector or now - peer.sent_at > REQUEST_INTERVAL):
             effects += self._send_vector(peer, now)
         if peer.needs_whole:

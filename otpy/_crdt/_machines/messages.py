@@ -7,9 +7,9 @@ only numbers of processes, because a node may be known by another name elsewhere
 travel as they are.
 """
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from itertools import islice
+from itertools import batched
 from typing import Any, get_args
 
 import msgspec
@@ -86,28 +86,11 @@ class Received:
     answer: bool = False
 
 
-def nothing() -> None:
-    """Do nothing between two steps."""
+def read(message: Any, between: Callable[[], object] = lambda: None) -> Received | None:
+    """Read the message that travelled as this tuple; return None if the tuple is not valid.
 
-
-def in_steps[T](steps: Generator[None, None, T], between: Callable[[], object] = nothing) -> T:
-    """Return the result of work in steps; call ``between`` between them."""
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        between()
-
-
-def read(message: Any) -> Received | None:
-    """Read the message that travelled as this tuple; return None if the tuple is not valid."""
-    return in_steps(reading(message))
-
-
-def reading(message: Any) -> Generator[None, None, Received | None]:
-    """Read a message in steps of a few milliseconds; return what ``read`` returns."""
+    ``between`` is called between two blocks, so that the caller can let other processes run.
+    """
     typed: Message | None = from_tuple(message, KINDS)
     if typed is None or len(typed.replicas) != len(typed.numbers):
         return None
@@ -125,7 +108,7 @@ def reading(message: Any) -> Generator[None, None, Received | None]:
         entries[key] = versions
     for number, block in enumerate(typed.blocks):
         if number:
-            yield
+            between()
         if not _read_block(block, typed.replicas, typed.nodes, entries):
             return None
     pairs = zip(typed.replicas, typed.after, strict=True)
@@ -161,22 +144,19 @@ def _is_key(key: Any) -> bool:
     return type(key[0]) is bytes if len(key) == 1 else type(key[0]) is str and _is_key(key[1])
 
 
-def packed(pid: Pid, changes: Changes, answer: bool) -> Update:
-    """Return the message with which a replica sends changes."""
-    return in_steps(packing(pid, changes, answer))
-
-
-def packing(pid: Pid, changes: Changes, answer: bool) -> Generator[None, None, Update]:
-    """Make a message in steps of a few milliseconds; return what ``packed`` returns."""
+def packed(
+    pid: Pid, changes: Changes, answer: bool, between: Callable[[], object] = lambda: None
+) -> Update:
+    """Return the message with which a replica sends changes. ``between`` is as in ``read``."""
     replicas = list(changes.vector)
     index = {replica: place for place, replica in enumerate(replicas)}
     others: list[tuple[Any, list[int], list[Any]]] = []
     nodes: dict[tuple[int, str, int], tuple[int, Pid]] = {}
     rows = _rows(changes.entries, index, nodes, others)
     blocks: list[bytes] = []
-    while block := list(islice(rows, BLOCK_ROWS)):
+    for block in batched(rows, BLOCK_ROWS, strict=False):
         if blocks:
-            yield
+            between()
         blocks.append(_encode(list(zip(*block, strict=True))))
     return Update(
         pid,

@@ -17,8 +17,11 @@ Rules:
    delete (``floor``) gets the whole map.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from math import inf
+from operator import itemgetter
 from typing import Any
 
 import msgspec
@@ -32,19 +35,7 @@ MAX_EARLY_CHANGES = 1_000  # changes that wait; the next exchange of vectors rep
 # Numbers of ended replicas without any version that are remembered. Other members may name one for
 # half an hour more, and their changes wait for as long if it is forgotten here.
 MAX_DROPPED_REPLICAS = 1_000
-ALL = float("inf")
-
-
-class Deleted:
-    """The type of ``DELETED``."""
-
-    __slots__ = ()
-
-    def __repr__(self) -> str:
-        return "DELETED"
-
-
-DELETED: Any = Deleted()  # the value of a delete
+DELETED: Any = object()  # the value of a delete
 
 
 class Version(msgspec.Struct, frozen=True, eq=False):
@@ -119,7 +110,7 @@ class ReplicatedMap:
         self.me = me
         self.vector: Vector = {}
         self.entries: dict[Key, Versions] = {}
-        self.logs: dict[Pid, Log] = {}
+        self.logs = defaultdict[Pid, Log](Log)
         self.deletes: dict[Pid, dict[int, Key]] = {}
         self.floor: Vector = {}  # the latest forgotten delete of each replica
         self.early: list[Changes] = []
@@ -174,10 +165,7 @@ class ReplicatedMap:
         """Add a version to those of a key, and list it as an event."""
         old = self.entries.get(key)
         self.entries[key] = (one,) if old is None else (*old, one)
-        log = self.logs.get(one.replica)
-        if log is None:
-            log = self.logs[one.replica] = Log()
-        log.events[one.number] = key
+        self.logs[one.replica].events[one.number] = key
         if one.value is DELETED:
             self.deletes.setdefault(one.replica, {})[one.number] = key
 
@@ -241,7 +229,7 @@ class ReplicatedMap:
         theirs, after = changes.vector, changes.after
         for replica, number in theirs.items():
             known = self.seen(replica)
-            if number > known and after.get(replica, ALL) > known:
+            if number > known and after.get(replica, inf) > known:
                 return None
         replaced = {**changes.dropped, **theirs}
         seen = {**self.dropped, **self.vector}
@@ -257,7 +245,7 @@ class ReplicatedMap:
             for key in [key for key in self.entries if key not in changes.entries]:
                 if self._keep_survivors(key, (), replaced):
                     changed.append(key)
-        fresh.sort(key=_number)  # each log is in the order of its numbers
+        fresh.sort(key=itemgetter(0))  # each log is in the order of its numbers
         for _, key, one in fresh:
             self._add(key, one)
         for replica, number in theirs.items():
@@ -371,7 +359,3 @@ def latest(versions: Iterable[Version]) -> Any:
 def _time(version: Version) -> tuple[float, int, Pid]:
     time = version.value[1]
     return time if type(time) is float else 0.0, version.number, version.replica
-
-
-def _number(fresh: tuple[int, Key, Version]) -> int:
-    return fresh[0]

@@ -43,7 +43,7 @@ class ChildNames:
             local = local_children[key]
             pid = children.here[key].pid
             names = local.names
-            held = [one for one in names if self.registries.whereis(node, one.registry, one.key)]
+            held = [one for one in names if self.registries.whereis(one.registry, one.key)]
             if len(held) == len(names) or local.starting or pid is None or pid not in node.procs:
                 continue
             if key in suspects:

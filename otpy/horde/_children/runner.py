@@ -380,7 +380,7 @@ def _loop(pid: Pid) -> Any:
 
 
 def _holder(name: ChildName) -> Pid | None:
-    return current().node.own(Registries).whereis(current().node, name.registry, name.key)
+    return current().node.own(Registries).whereis(name.registry, name.key)
 
 
 def _lost_name(local: LocalChild, reason: Any) -> ChildName | None:

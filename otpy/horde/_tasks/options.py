@@ -138,9 +138,7 @@ def task_options(
 
     Raises ``BadArgument``.
     """
-    seconds = in_seconds(timeout)
-    if seconds is not None and not (is_seconds(seconds) and seconds > 0):
-        raise BadArgument(f"timeout={shown(timeout)}; expected seconds above 0, or None")
+    seconds = checked_time_limit("timeout", timeout)
     if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
         raise BadArgument(f"concurrency={shown(concurrency)}; expected an int above 0, or None")
     stop_time = INFINITE if shutdown == "infinity" else in_seconds(shutdown)
@@ -157,6 +155,14 @@ def task_options(
         return function
 
     return declare
+
+
+def checked_time_limit(option: str, value: Seconds | None) -> float | None:
+    """Return the seconds of an option that must be above 0 or None. Raises ``BadArgument``."""
+    seconds = in_seconds(value)
+    if seconds is not None and not (is_seconds(seconds) and seconds > 0):
+        raise BadArgument(f"{option}={shown(value)}; expected seconds above 0, or None")
+    return seconds
 
 
 def _check_policy(name: str, policy: object) -> None:

@@ -18,7 +18,7 @@ SEEN: dict[str, float] = {}  # of the one node in this OS process
 def rows() -> int:
     """Return how many names this node knows."""
     try:
-        return len(find(current().node, NAMES)[1].names.records)
+        return len(find(NAMES).names.records)
     except NotRegistered:
         return 0  # its registry is about to start
 

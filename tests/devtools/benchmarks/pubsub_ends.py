@@ -17,7 +17,7 @@ class Users(Presence[None]):
 
 def trackers() -> int:
     """Return how many trackers are within reach."""
-    return 1 + len(find(current().node, Users)[1].replica.exchange.peers)
+    return 1 + len(find(current().node, Users).replica.exchange.peers)
 
 
 def join(number: int) -> float:

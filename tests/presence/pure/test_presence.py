@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from otpy._crdt._machines.messages import in_steps
 from otpy._crdt._machines.replicated_map import ReplicatedMap
 from otpy.presence._machine import ABSENCE_GRACE, ABSENCE_TIMEOUT, Presences
 from otpy.terms.pid import Pid
@@ -46,11 +45,11 @@ class Node:
         """Receive what this node lacks."""
         changes = other.presences.map.changes_since(self.presences.map.vector)
         if changes is not None:
-            in_steps(self.presences.changed(self.presences.map.receive(changes) or ()))
+            list(self.presences.changed(self.presences.map.receive(changes) or ()))
 
     def look(self, nodes, now):
         others = [node.pid for node in nodes if node is not self]
-        in_steps(self.presences.refresh(others, now))
+        list(self.presences.refresh(others, now))
 
     def visible(self):
         """Return the entries that are listed, and check that they are those that were reported."""
