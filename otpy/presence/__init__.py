@@ -76,7 +76,7 @@ from otpy._runtime.marks import handles_message
 from otpy._runtime.problems import Problem
 from otpy._runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy.gen_server import GenServer
-from otpy.presence._server import LOG, Changed, PresenceServer, Tracker, Trackers, find
+from otpy.presence._server import LOG, Changed, PresenceServer, Tracker, find
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid

@@ -53,20 +53,14 @@ class Choosing:
 
 
 def _choose(function: Function, questions: list[Question]) -> None:
-    answers: list[Answer] = []
-    for key, spec, nodes in questions:
-        try:
-            node: Any = function(spec, list(nodes))
-        except Exception as error:  # noqa: BLE001
-            # The child stays without a node, and the error is reported as the cause.
-            answers.append(
-                (key, None, f"the distribution function failed: {reason_text(reason_of(error))}")
-            )
-            continue
-        if node in nodes:
-            answers.append((key, str(node), ""))
-        else:
-            answers.append(
-                (key, None, f"the distribution function chose {shown(node)}, not one of {nodes}")
-            )
-    process.exit(("chosen", answers))
+    process.exit(("chosen", [_answer(function, *question) for question in questions]))
+
+
+def _answer(function: Function, key: Key, spec: ChildSpec, nodes: list[str]) -> Answer:
+    try:
+        node: Any = function(spec, list(nodes))
+    except Exception as error:  # noqa: BLE001 - the child stays without a node, which is reported
+        return key, None, f"the distribution function failed: {reason_text(reason_of(error))}"
+    if node not in nodes:
+        return key, None, f"the distribution function chose {shown(node)}, not one of {nodes}"
+    return key, str(node), ""

@@ -26,6 +26,7 @@ slow each other down:
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 from typing import Any
 
 from otpy import process
@@ -53,7 +54,6 @@ HAND_OFF_TIMEOUT = 5.0  # seconds for a hand-off, unless the child's ``shutdown`
 # Seconds to wait for a child's ``init``. The child is then killed, and its hand-off is passed on.
 INIT_TIMEOUT = 2.0
 CHECK = ("$moves",)
-FOREVER = float("inf")
 BUSY = "it was still busy at the end of its shutdown time"
 
 
@@ -82,13 +82,10 @@ class Moves:
         self.spent: list[Pid] = []
         self.armed = False
         self.queued = 0  # the number of slow children that still count toward ``AT_ONCE``
-        self.until = FOREVER  # the time at which a stopping program kills the remaining children
+        self.until = inf  # the time at which a stopping program kills the remaining children
 
     def add(self, new: Move) -> None:
-        """Queue a move.
-
-        A mandatory move replaces an earlier offer, which the child could refuse.
-        """
+        """Queue a move. A mandatory move replaces an offer, which the child could refuse."""
         key = new.local.key
         move = self.all.get(key)
         if move is None:
@@ -210,8 +207,8 @@ class Moves:
             local = move.local
             waited = now - move.since
             limit = local.spec.shutdown_timeout
-            if limit is None or (local.spec.shutdown is None and self.until < FOREVER):
-                limit = FOREVER
+            if limit is None or (local.spec.shutdown is None and self.until < inf):
+                limit = inf
             collecting += move.collector is not None
             if move.killed:
                 continue

@@ -25,29 +25,21 @@ class ChildNames:
         self.suspects: dict[Key, None] = {}  # children that were missing a name at the last check
 
     def check(self, local_children: dict[Key, LocalChild]) -> None:
-        """Remove from the entries any name that was missing at two consecutive checks.
-
-        Called once per second.
-        """
-        registries = list(self.registries.by_name.values())
-        unregistered = sum(one.names.unregistered for one in registries)
-        before, self.suspects = self.suspects, {}
-        if before or unregistered != self.unregistered:
-            self._check_own(local_children, before)
+        """Remove from the entries any name that was missing at two checks, a second apart."""
+        unregistered = sum(one.names.unregistered for one in list(self.registries.by_name.values()))
+        suspects, self.suspects = self.suspects, {}
+        if not suspects and unregistered == self.unregistered:
+            return
         self.unregistered = unregistered
-
-    def _check_own(self, local_children: dict[Key, LocalChild], suspects: dict[Key, None]) -> None:
-        children = self.children
-        node = self.node
-        for key in children.settled():
+        for key in self.children.settled():
             local = local_children[key]
-            pid = children.here[key].pid
+            pid = self.children.here[key].pid
             names = local.names
             held = [one for one in names if self.registries.whereis(one.registry, one.key)]
-            if len(held) == len(names) or local.starting or pid is None or pid not in node.procs:
+            if len(held) == len(names) or local.starting or pid not in self.node.procs:
                 continue
             if key in suspects:
                 local.names = tuple(held)
-                children.started(key, pid, tuple(one.claim for one in held))
+                self.children.started(key, pid, tuple(one.claim for one in held))
             else:
                 self.suspects[key] = None

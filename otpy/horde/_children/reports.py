@@ -97,12 +97,9 @@ class Reports:
 
     def _name(self, key: Key) -> str:
         entry = self.children.entry(key)
-        known = entry is not None and entry.spec
-        return (
-            child_text(self.children.spec(key, entry))
-            if entry and known
-            else "a child that has since ended"
-        )
+        if entry is None or not entry.spec:
+            return "a child that has since ended"
+        return child_text(self.children.spec(key, entry))
 
     def check(self, members: list[Pid], now: float, cause: Callable[[Key], str | None]) -> None:
         """Report or clear the horde's problems. Called once per second.

@@ -16,6 +16,7 @@ The runner reports what happens to the child to its own parent, the horde's supe
 
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -36,7 +37,6 @@ from otpy._behaviours.results import Ok, Stop
 from otpy._crdt.values import loaded_or_cause
 from otpy._distribution.codec import decode_exact
 from otpy._runtime._current import current
-from otpy._runtime.logger import logger
 from otpy._runtime.reports import shown_reason
 from otpy.dynamic_supervisor import ID
 from otpy.horde._children.local_child import (
@@ -51,9 +51,10 @@ from otpy.horde._children.local_child import (
     is_standby,
     local_child_of,
 )
+from otpy.horde._children.reports import LOG
 from otpy.horde._registry.server import Registries
 from otpy.terms.backoff import Backoff, backoff_of
-from otpy.terms.errors import CallExit, CallTimeout, ReceiveTimeout
+from otpy.terms.errors import CallExit, ReceiveTimeout
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid, Ref
@@ -62,7 +63,6 @@ from otpy.terms.reasons import KILL, NORMAL, is_demotion
 from otpy.terms.texts import shown
 from otpy.terms.values import is_hashable, is_tuple
 
-LOG = logger("otpy.supervisor")
 DEFAULT_BACKOFF = Backoff(0.25, 5.0, reset_after=10.0)
 NAME_PAUSES = Backoff(0.01, 0.5)  # seconds between checks of whether a child's name is free
 # After this many checks, about a second, a child that waits for its name is reported as failing.
@@ -101,14 +101,15 @@ class Running:
     pause_timer: Ref | None = None  # the timer that ends the pause before the next restart
     recent: deque[float] = field(default_factory=deque[float])
 
-    @property
-    def key(self) -> Any:
-        """The child's key in the horde's map."""
-        return self.local.key
-
     def report(self, outcome: Outcome, value: Any = None) -> None:
         """Report to the parent what has become of the child."""
         process.send(self.parent, Report(self.local, outcome, value))
+
+    def contest(self, name: ChildName, holder: Pid) -> None:
+        """Let the supervisor decide who keeps a name, if its holder belongs to another child."""
+        other = self.local.index.holder_of(name.claim, holder)
+        if other is not None and other != self.local.key:
+            self.report("contests", other)
 
 
 class Runner(InternalServer[Running]):
@@ -185,7 +186,7 @@ class Runner(InternalServer[Running]):
         if pid is None or (is_taken and pid not in current().node.procs):
             return  # the child does not run, or has moved
         if longest is not None and not process.alive(state.parent):
-            process.spawn(_kill_after, pid, longest)
+            process.spawn(kill_after, pid, longest)
         dropped: DroppedCasts = []
         for child, why in stop_children([state.child], dropped):
             report(child, "shutdown_error", why, "shut down abnormally")
@@ -219,9 +220,8 @@ class Runner(InternalServer[Running]):
         if ok:
             return self._end(state, "finished")
         if not state.has_run:
-            return self._end(
-                state, "failed", ("already_started", holder) if name and taken else reason
-            )
+            failure = ("already_started", holder) if name and taken else reason
+            return self._end(state, "failed", failure)
         action = local.after_failed_restart(reason)
         if action == "finish":
             return self._end(state, "finished")
@@ -254,7 +254,6 @@ class Runner(InternalServer[Running]):
         return self._start(state)
 
     def _wait_for_name(self, state: Running, holder: Pid | None = None) -> None:
-        local = state.local
         name = state.local.refused
         state.checks += 1
         if state.has_run and name is not None and (holder := holder or _holder(name)) is not None:
@@ -263,9 +262,7 @@ class Runner(InternalServer[Running]):
             if holder != state.watched:
                 state.watched = holder
                 process.monitor(holder)
-            other = local.index.holder_of(name.claim, holder)
-            if other is not None and other != local.key:
-                state.report("contests", other)
+            state.contest(name, holder)
         if state.has_run and state.checks == MAX_QUIET_CHECKS:
             which = "its name" if name is None else f"the name {shown(loaded_or_cause(name.key))}"
             state.report("waits", f"{holder or 'another process'} has {which}")
@@ -293,9 +290,7 @@ class Runner(InternalServer[Running]):
             # child, marking the shared entry as ended would stop that copy too.
             process.send_after(process.self_pid(), ("$finish",), VERDICT_TIMEOUT)
             if local.refused is not None:
-                other = local.index.holder_of(local.refused.claim, reason[3])
-                if other is not None and other != local.key:
-                    state.report("contests", other)
+                state.contest(local.refused, reason[3])
             return None
         return self._wait_for_name(state, None if local.refused is None else reason[3])
 
@@ -346,23 +341,16 @@ class Runner(InternalServer[Running]):
         try:
             sys.suspend(pid, ANSWER_TIMEOUT)
             answer = _within(ANSWER_TIMEOUT, function, sys.get_state(pid, ANSWER_TIMEOUT))
-        except CallExit, CallTimeout:
+        except CallExit:
             return False  # the child has ended or hangs
         finally:
-            try:
+            with suppress(CallExit):
                 sys.resume(pid, ANSWER_TIMEOUT)
-            except CallExit, CallTimeout:
-                pass
-        match answer:
-            case (str("returned"), value):
-                return bool(value)
-            case _:
-                LOG.error(
-                    "%r.may_move failed, so the child stays on this node: %s",
-                    pid,
-                    shown_reason(answer),
-                )
-                return False
+        if is_tuple(answer) and answer[:1] == ("returned",):
+            return bool(answer[1])
+        text = "%r.may_move failed, so the child stays on this node: %s"
+        LOG.error(text, pid, shown_reason(answer))
+        return False
 
 
 class GreenRunner(Runner):
@@ -396,12 +384,20 @@ def _lost_name(local: LocalChild, reason: Any) -> ChildName | None:
             return None
 
 
-def _kill_after(pid: Pid, seconds: float) -> None:
-    process.monitor(pid)
+def kill_after(pid: Pid, seconds: float) -> bool:
+    """Kill a process unless it ends within ``seconds``; return whether it was killed."""
+    return _exit_within(pid, process.monitor(pid), seconds) is None
+
+
+def _exit_within(pid: Pid, ref: Ref, seconds: float) -> Down | None:
+    """Wait for the ``Down`` of the monitor ``ref``. If it is late, kill the process."""
     try:
-        process.receive(Down, timeout=seconds)
+        down: Down = process.receive(Down, where=lambda one: one.ref == ref, timeout=seconds)
     except ReceiveTimeout:
+        process.demonitor(ref, flush=True)
         process.exit(pid, KILL)
+        return None
+    return down
 
 
 def _within(seconds: float, function: Callable[[Any], Any], state: Any) -> Any:
@@ -409,13 +405,8 @@ def _within(seconds: float, function: Callable[[Any], Any], state: Any) -> Any:
 
     The reason is ``("returned", value)`` if the function returned within ``seconds``.
     """
-    pid, ref = process.spawn_monitor(_return, function, state)
-    try:
-        return process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds).reason
-    except ReceiveTimeout:
-        process.demonitor(ref, flush=True)
-        process.exit(pid, KILL)
-        return f"no result in {seconds:g} s"
+    down = _exit_within(*process.spawn_monitor(_return, function, state), seconds)
+    return f"no result in {seconds:g} s" if down is None else down.reason
 
 
 def _return(function: Callable[[Any], Any], state: Any) -> None:

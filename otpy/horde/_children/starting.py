@@ -69,10 +69,9 @@ def _start(
     where: str | None,
     timeout: float | None,
 ) -> tuple[bool, Any]:
+    request = "start_child", key, spec, where, named
     try:
-        answer: tuple[bool, Any] = gen_server.call(
-            found.pid, ("start_child", key, spec, where, named), timeout=timeout
-        )
+        answer: tuple[bool, Any] = gen_server.call(found.pid, request, timeout)
     except CallTimeout:
         gen_server.cast(found.pid, ("abandon", key))
         raise

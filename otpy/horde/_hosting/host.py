@@ -38,6 +38,7 @@ from otpy._runtime.node import Node
 from otpy.horde._children import events
 from otpy.horde._children._machines.entries import name_epoch
 from otpy.horde._children.move import Move
+from otpy.horde._children.runner import kill_after
 from otpy.horde._children.supervision import Supervision
 from otpy.horde._hosting.askers import Askers
 from otpy.horde._hosting.start import KeyClass, encoded_spec, start_directly
@@ -48,11 +49,11 @@ from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, loop_of
 from otpy.horde._routing.key_values import LOAD_FAILED, KeyedChild
 from otpy.horde._routing.router import router
-from otpy.terms.errors import BadArgument, ReceiveTimeout, StartError
+from otpy.terms.errors import BadArgument, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
-from otpy.terms.reasons import KILL, SHUTDOWN, is_demotion
+from otpy.terms.reasons import SHUTDOWN, is_demotion
 from otpy.terms.values import same
 
 AT_ONCE = 50  # keys that get a process or an entry before the horde server reads its mailbox again
@@ -160,11 +161,7 @@ class KeyHost:
         router(self.node)
 
     def _must_start(self, local: LocalKey) -> bool:
-        """Return whether to retry a failed start.
-
-        A start is retried if the key has brought a state from an earlier process, or is marked in
-        the replicated map as a key that must keep running.
-        """
+        """Return whether to retry a failed start: the key has a hand-off, or must keep running."""
         return local.data is not None or local.identity in self.records.active
 
     def started(self, local: LocalKey, pid: Pid) -> bool:
@@ -493,12 +490,7 @@ def _kill_orphans(server: Pid, keys: dict[Pid, LocalKey], longest: float | None)
         if given:
             limits.append((min(given), pid))
     for seconds, pid in sorted(limits):
-        ref = process.monitor(pid)
-        try:
-            process.receive(Down, timeout=max(0.0, began + seconds - now()))
-        except ReceiveTimeout:
-            process.demonitor(ref, flush=True)
-            process.exit(pid, KILL)
+        if kill_after(pid, max(0.0, began + seconds - now())):
             keys[pid].report_loss(
                 "has not stopped in time after its horde ended, and was killed, so its unsaved "
                 "changes are lost"
@@ -561,6 +553,4 @@ class Eviction:
 
     def _loop(self, key: Key) -> KeyLoop | None:
         local = self.keys.get(key)
-        return (
-            None if local is None or local.saving is None else loop_of(self.node, local.started_as)
-        )
+        return loop_of(self.node, local.started_as) if local and local.saving else None

@@ -1,4 +1,4 @@
-"""Removes the test rows that ``prover.py`` has left in the table."""
+"""Removes the proofs that ``prover.py`` has left in the table."""
 
 from contextlib import suppress
 
@@ -9,11 +9,11 @@ from otpy.horde._storage.queue import TableQueue
 from otpy.terms.errors import ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 
-INTERVAL = 10.0  # seconds between two searches for test rows
+INTERVAL = 10.0  # seconds between two searches for proofs
 
 
 def start_removing_leftovers(horde: LocalHorde) -> None:
-    """Start the background process that removes test rows, if the horde has a table."""
+    """Start the background process that removes proofs, if the horde has a table."""
     if (queue := horde.storage.queue) is not None:
         horde.node.make("green", _run, (horde, queue)).start()
 

@@ -15,6 +15,7 @@ import logging
 from collections import deque
 from collections.abc import Iterator
 from functools import partial
+from itertools import batched
 from math import inf
 from operator import methodcaller
 
@@ -86,11 +87,7 @@ class Waker:
             process.exit(self.pid, KILL)
 
     def key_ended(self, local: LocalKey) -> None:
-        """Tell the waker about a stopped key whose alarm or task is still due.
-
-        The next poll might miss that row, because polls may read only rows that have just become
-        due.
-        """
+        """Pass on a stopped key that is still due, because a poll may read only newer rows."""
         saving = local.saving
         if saving is None or not isinstance(saving.store, TableStore):
             return
@@ -224,9 +221,7 @@ class Waker:
         ``has_waited`` maps each identity to whether the key was in this node's task queues when it
         stopped.
         """
-        identities = [*has_waited]
-        for first in range(0, len(identities), PAGE):
-            part = identities[first : first + PAGE]
+        for part in batched(has_waited, PAGE, strict=False):
             until = self.clock.wall() + POLL_INTERVAL
             page: list[Due] = queue.query(methodcaller("due_among", until, part))
             for identity in sorted({*part} - {due.identity for due in page}):
@@ -259,8 +254,9 @@ class Waker:
         waking = self.rows.get(id_)
         if waking is None or not waking.update(due):
             self._forget(id_)
-            waking = self.rows[id_] = Waking(self.wakings, due)
-            if self.horde.directory.owner(waking.identity) != self.horde.pid:
+            identity = self.wakings.names.as_known_here(due).identity
+            waking = self.rows[id_] = Waking(self.wakings, due, identity)
+            if self.horde.directory.owner(identity) != self.horde.pid:
                 waking.next_at = self.clock.now() + OTHERS_DELAY
         return waking
 
@@ -274,8 +270,7 @@ class Waker:
         until = self.clock.wall() + POLL_INTERVAL
         unread = [one for one in wanted if one.needs_plan(until)]
         plan = partial(plan_of, self.horde.storage.names, until)
-        for first in range(0, len(unread), STATES):
-            part = unread[first : first + STATES]
+        for part in batched(unread, STATES, strict=False):
             rows = queue.query(methodcaller("load", [one.due.identity for one in part]))
             for waking, row in zip(part, rows, strict=True):
                 waking.plan = plan(waking.due, row)

@@ -78,45 +78,28 @@ def plan_of(names: RowNames, until: float, due: Due, row: StateRow | StoreError 
     return Plan(tuple(waits_of(waiting)), wakes_at) if waiting else START
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Waking:
     """The waker's record of a due row. It stands in for the stopped key in the task queues."""
 
-    __slots__ = (
-        "attempts",
-        "due",
-        "failure",
-        "identity",
-        "is_forgotten",
-        "is_starting",
-        "next_at",
-        "own_sweeps",
-        "pid",
-        "plan",
-        "rests_until",
-        "starts",
-        "wakings",
-    )
-
-    def __init__(self, wakings: "Wakings", due: Due) -> None:
-        self.wakings = wakings
-        self.due = due
-        self.identity = wakings.names.as_known_here(due).identity
-        self.plan: Plan | None = None
-        self.next_at = -inf  # the earliest time of the next attempt, on the monotonic clock
-        # While the key's only due work is tasks that wait for a concurrency limit, this is the time
-        # at which other work becomes due.
-        self.rests_until = -inf
-        # For this many more sweeps (full reads of the due rows), the key stays in this node's task
-        # queues, even if another node owns its shard.
-        self.own_sweeps = 0
-        self.is_starting = False
-        self.is_forgotten = False
-        self.attempts = 0
-        # The number of attempts to wake the key that found no process, or a different process than
-        # before. A high number suggests that the process keeps crashing.
-        self.starts = 0
-        self.pid: Pid | None = None
-        self.failure: str | None = None
+    wakings: "Wakings"
+    due: Due
+    identity: bytes  # has the name of the class that this program uses
+    plan: Plan | None = None
+    next_at: float = -inf  # the earliest time of the next attempt, on the monotonic clock
+    # While the key's due tasks all wait for a concurrency limit: when other work becomes due.
+    rests_until: float = -inf
+    # For this many more sweeps (full reads of the due rows), the key stays in this node's task
+    # queues, even if another node owns its shard.
+    own_sweeps: int = 0
+    is_starting: bool = False
+    is_forgotten: bool = False
+    attempts: int = 0
+    # The number of attempts to wake the key that found no process, or a different process than
+    # before. A high number suggests that the process keeps crashing.
+    starts: int = 0
+    pid: Pid | None = None
+    failure: str | None = None
 
     @property
     def is_waiting(self) -> bool:
@@ -159,8 +142,7 @@ class Waking:
     def notify(self) -> None:
         """Start the key, because one of its tasks may run now. Any thread may call this."""
         is_for_request = self.identity in self.wakings.room.requests.offered
-        # During a graceful stop, saved requests are still sent, but a task function would not
-        # begin.
+        # During a graceful stop, saved requests are still sent, but no task function begins.
         if is_for_request or graceful_stop(self.wakings.horde) is None:
             self.wakings.start(self, has_place=True)
 
@@ -228,11 +210,7 @@ class Wakings:
             self.start(waking)
 
     def start(self, waking: Waking, has_place: bool = False) -> None:
-        """Queue a key's start.
-
-        Each class and owning node has a queue of its own, so that a slow class delays no other
-        class.
-        """
+        """Queue a key's start. Each class and owner has a queue, so a slow one delays no other."""
         waking.rests_until = -inf
         share = self._share(waking)
         lane = share, has_place
@@ -248,12 +226,9 @@ class Wakings:
         identity = waking.identity
         local = self.horde.keys.get(identity)
         is_needless = waking.is_forgotten or (local is not None and local.started_as is None)
+        has_lost_place = has_place and not self.room.has_offer(identity)
         try:
-            if (
-                is_needless
-                or self.is_store_away
-                or (has_place and not self.room.has_offer(identity))
-            ):
+            if is_needless or has_lost_place or self.is_store_away:
                 return
             pid = self._attempt(waking)
             if pid is None or not self.node.is_here(pid):

@@ -18,7 +18,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import Any, NoReturn, TypeVar, final
+from typing import Any, NoReturn, final
 
 from msgspec.structs import replace
 
@@ -49,14 +49,13 @@ from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, Step, waits
-from otpy.horde._key.movable import unread_part
 from otpy.horde._key.overload import Overload
 from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._key.saving import LOG, Release, Saving
 from otpy.horde._key.state_warnings import FirstRead, TrustedReads
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
-from otpy.horde._key.unsaved_data import DataGuard
+from otpy.horde._key.unsaved_data import DataGuard, ServerClasses
 from otpy.horde._key.watchers import KeyWatchers
 from otpy.horde._routing._machines.routes import REMINDER
 from otpy.horde._routing.key_values import (
@@ -72,6 +71,7 @@ from otpy.horde._routing.repeats import (
     FAIL_TASK,
     ONCE_ONLY,
     OWNER,
+    SUPERSEDED,
     TASK_COMMAND,
     Once,
 )
@@ -92,12 +92,9 @@ from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
 from otpy.terms.values import type_of
 
-T = TypeVar("T")
-
 ALARM_IS_NEAR = 3.0  # a key does not count as idle if its alarm is due within this many seconds
 ROW_CHECK_PAUSE = 1.0  # seconds after which a failed check of the row is due again
 OUTDATED = (SHUTDOWN, "outdated")  # exit reason: another process has changed the row
-SUPERSEDED = (SHUTDOWN, "superseded")  # like ``OUTDATED``, but unsaved changes were lost
 LAST_SAVE_TIME = 3.0  # seconds for which a stopping key retries its last save, except in a move
 LAST_SAVE_PAUSE = 0.5  # maximum seconds between two attempts of the last save
 # A key that has had no request yet is not stopped for ``max_running_keys`` for this many seconds.
@@ -105,6 +102,11 @@ FIRST_REQUEST_TIME = 1.0
 MAX_CAUSE = 1_000  # a save's error is cut to this many characters, to leave room for the hint
 # The error of a user's callback may quote the state, so callers are not given its text.
 CALLBACK_FAILURE = "the log has the error of save_state"
+UNREAD_PART = (
+    "hand_off returns only a part of the state, but init does not call horde.handed_over(), so "
+    "the server would start again with that part as its whole state. Rebuild the state in "
+    "init, as in Ok(Session(connect(), horde.handed_over(default=[])))"
+)
 REFUSAL_HINT = (
     "The save is repeated. Only if this state can never be saved, raise otpy.StoreRefused in "
     "save_state: the server then loses all changes that are not saved yet, from the refused "
@@ -168,15 +170,13 @@ class DurableLoop(KeyLoop):
     ) -> None:
         self.saving = saving
         self.store = saving.store
-        # What was loaded from the store, kept until ``init`` is over.
-        self.loaded: Loaded | None = None
+        self.loaded: Loaded | None = None  # what the store had, until ``init`` is over
         self.save_timer: Ref | None = None
         # The database's error for the latest save, which a caller's timeout quotes.
         self.save_failure: str | None = None
         self.is_reading = False  # True if the only callback of this message is a read-only method
         self.first_read: FirstRead | None = None  # checks a read-only method in its first run
-        # The state object as of the latest snapshot or load; ``UNSET`` if it may have changed
-        # since.
+        # The state as of the latest snapshot or load; ``UNSET`` if it may have changed since.
         self.recorded_state: Any = UNSET
         self.init_continues = False  # True if ``init`` has returned ``continue_=``
         self.alarm_timer: Ref | None = None
@@ -211,7 +211,7 @@ class DurableLoop(KeyLoop):
         KeyLoop.run(self, module)
         self.store.use(module)
         self.constants = self.horde.node.own(ClassConstants)[type(module)]
-        self.guard = DataGuard(self.horde.node, module)
+        self.guard = DataGuard(module, self.horde.node.own(ServerClasses)[type(module)])
 
     def attach(self, proc: Process) -> None:
         KeyLoop.attach(self, proc)
@@ -298,7 +298,7 @@ class DurableLoop(KeyLoop):
         try:
             kept = self.kept_state()
             if type(kept) is not type(self.state) and not self.init_reads_state:
-                raise unread_part()
+                raise Refused(UNREAD_PART)
             if has_moved_unsaved or life.alarm != life.gate.saved_alarm or life.books.edits:
                 self.saving.record(kept)
             elif loaded is None and has_fresh_value(type_of(self.module), kept):
@@ -314,8 +314,7 @@ class DurableLoop(KeyLoop):
         if not self.has_table:
             return
         # A key that starts from an entry in the replicated map does not know why it was started. If
-        # an alarm or a task is due, the waker has probably started it, so do not wait for a
-        # request.
+        # an alarm or a task is due, the waker has probably started it, so expect no request.
         soon = self.proc.node.clock.wall() + ALARM_IS_NEAR
         if self.local.identity not in self.horde.keys and self.life.gate.is_due(soon):
             self.local.is_requested = False
@@ -789,7 +788,7 @@ class DurableLoop(KeyLoop):
 
     # Failures of the store.
 
-    def _or_stop(self, work: Callable[..., T], *arguments: Any) -> T:
+    def _or_stop[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Do work with the store, and end the process if the work raises."""
         try:
             return work(*arguments)
@@ -1124,9 +1123,8 @@ class DurableLoop(KeyLoop):
         except Exception as error:  # noqa: BLE001 - the earlier changes are still saved
             failure = None if deletes else self._lose(error)
         try:
-            outage = self._repeat(
-                self.saving.delete if deletes else partial(self.saving.flush, live)
-            )
+            write = self.saving.delete if deletes else partial(self.saving.flush, live)
+            outage = self._repeat(write)
         except Exception as error:  # noqa: BLE001 - ``terminate`` still runs
             failure = self._lose(error)
         self.handed_off = self.saving.hand_off() or b""

@@ -57,10 +57,8 @@ def may_begin_function(loop: KeyLoop) -> bool:
     stop = graceful_stop(loop.horde)
     if stop is None:
         return True
-    is_turn_of_horde = any(
-        horde.task_runner.is_stopping for horde in running_hordes(loop.proc.node)
-    )
-    return is_in_use(loop, stop) and not is_turn_of_horde
+    hordes = running_hordes(loop.proc.node)
+    return is_in_use(loop, stop) and not any(one.task_runner.is_stopping for one in hordes)
 
 
 def running_hordes(node: Node) -> list[LocalHorde]:

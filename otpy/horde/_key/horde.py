@@ -1,6 +1,6 @@
 """A horde with its keys on one node: the data that all processes of the node may read."""
 
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from dataclasses import dataclass, field
 from math import inf
 from weakref import WeakValueDictionary
@@ -53,8 +53,7 @@ class LocalHorde(Member):
     def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
         super().__init__(options, me, is_identity)
         self.key_options = key_options
-        # The keys on this node, except the keys that have a full description (an "entry") in the
-        # replicated map. ``_hosting/host.py`` explains which keys need an entry.
+        # The keys on this node that have no entry in the replicated map; see ``_hosting/host.py``.
         self.keys = keys = dict[bytes, LocalKey]()
         self.local_keys: dict[Key, LocalKey] = {}  # all keys on this node, with or without an entry
         self.resting = resting = OrderedDict[bytes, Moved]()
@@ -73,14 +72,13 @@ class LocalHorde(Member):
             key_options.store_concurrency,
             key_options.check_validity,
         )
-        # The nodes on which this horde uses a different database, or a database that has not been
-        # compared with this node's yet.
+        # The nodes on which this horde uses a different database, or one not compared yet.
         self.barred: set[str] = set()
         self.task_runner = TaskRunner(me.node, me.pid, self.name, key_options.max_running_tasks)
         # The keys that have saved their first row, or whose ``has_timer`` has changed.
         self.changed_keys: deque[bytes] = deque()
         # For each class, how many states have been test-encoded to check that they are sendable.
-        self.checked_states: dict[type, int] = {}
+        self.checked_states = Counter[type]()
         self.watched: dict[Pid, None] = {}  # the keys at which calls of ``horde.watch`` wait
         self.task_replies_lock = RLock()
 

@@ -43,7 +43,6 @@ from otpy.horde._key._machines.life import Ending, Life
 from otpy.horde._key.copies import copy_of_reply
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
-from otpy.horde._key.movable import check_changed_state, is_checked, why_unmovable
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.state_warnings import check_taken_over
 from otpy.horde._routing.key_values import (
@@ -69,6 +68,7 @@ ARRIVAL_TIME = 30.0  # seconds for which a key waits for the request that has st
 # Seconds for which a key runs after a move, even if its ``idle_timeout`` has passed. It may then
 # resume its tasks, and get the requests that were sent during the move.
 TIME_AFTER_MOVE = 1.0
+CHECKED_STATES = 20  # after how many requests of each class a node test-encodes the state
 LONG_IDLE = 5  # warn if timers keep a key running for this many times its ``idle_timeout``
 
 
@@ -139,8 +139,7 @@ class KeyLoop(ChildLoop):
         # program that is ending uses the count to find out whether its own casts are finished.
         self.local_casts = 0
         self.is_on_local_cast = False  # True if the latest message was counted in ``local_casts``
-        # The encoded state for the next process, set during the stop; empty if the next process
-        # needs nothing.
+        # The encoded state for the next process, set during the stop; empty if it needs nothing.
         self.handed_off: bytes | None = None
         Loop.__init__(self, *arguments)
 
@@ -217,9 +216,8 @@ class KeyLoop(ChildLoop):
         """Check and record the first state, after ``init`` and before the start is reported."""
         self.life.started()
         self.local.reason = "restart"
-        if self.is_blank and self._moves_whole_state() and (why := why_unmovable(self.state)):
-            text = f"{self.local.title} would lose its state in a move to another node: {why}"
-            self._init_failed(TypeError(text))
+        if self.is_blank and self._moves_whole_state() and (why := self._why_unmovable()):
+            self._init_failed(TypeError(why))
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         if self.parent != self.horde.pid:
@@ -233,16 +231,27 @@ class KeyLoop(ChildLoop):
         self.local.start_error = IGNORED if isinstance(start_error, Ignore) else start_error
         Loop.quit(self, reason, start_error)
 
+    # Finding out long before the first deploy whether the state will survive a move.
+
     def _moves_whole_state(self) -> bool:
         # The result of ``hand_off`` is not tested, because that callback may expect to run only
         # when the process ends.
         return self.local.saving is None and not self.has_hand_off
 
-    def _skips_encoding_test(self) -> bool:
-        return is_checked(self.horde, self.child[0]) or not self._moves_whole_state()
+    def _why_unmovable(self) -> str | None:
+        try:
+            encode_stored(self.state)
+        except NotSendable as error:
+            why = explained(error)
+            return f"{self.local.title} would lose its state in a move to another node: {why}"
+        return None
 
-    def _check_request(self) -> None:
-        check_changed_state(self.horde, self.local, self.state)
+    def _check_changed_state(self) -> None:
+        self.horde.checked_states[self.child[0]] += 1
+        if (why := self._why_unmovable()) is not None:
+            self.horde.checked_states[self.child[0]] = CHECKED_STATES
+            # The request cannot be refused, because there is no earlier state to return to.
+            LOG.error("%s", why)
 
     # Replies.
 
@@ -314,8 +323,7 @@ class KeyLoop(ChildLoop):
             return self._run_step(item)
         if kind is Displaced:
             return self._meet_rival(item)
-        # Treat every exit of the parent as a request to stop gracefully, even if the parent was
-        # killed.
+        # Treat every exit of the parent as a request to stop gracefully, even if it was killed.
         if kind is Exit and self.of_parent(item):
             return Loop.handle(self, Exit(item.pid, SHUTDOWN))
         if kind is not Posted and not issubclass(kind, (Call, Cast)):
@@ -335,8 +343,9 @@ class KeyLoop(ChildLoop):
             self.life.has_had_request = True
             self.local.is_requested = False
             self.is_blank = False
-            if not self._skips_encoding_test():
-                return self._then(Loop.handle(self, item), self._check_request)
+            is_class_checked = self.horde.checked_states[self.child[0]] >= CHECKED_STATES
+            if not is_class_checked and self._moves_whole_state():
+                return self._then(Loop.handle(self, item), self._check_changed_state)
             self.is_quick = not self.life.is_moving
         return Loop.handle(self, item)
 
@@ -586,11 +595,11 @@ class KeyLoop(ChildLoop):
 
     # Helpers.
 
-    def arm(self, seconds: float, step: Callable[[], None]) -> Ref:
+    def arm(self, seconds: float, step: Callable[[], None], kind: type[Step] = Step) -> Ref:
         """Have this process call ``step`` after ``seconds``; return the timer's reference."""
         ref = self.proc.node.new_ref()
         if seconds < inf:
-            self.proc.node.timers.arm(self.now() + seconds, ref, self.proc.pid, Step(step))
+            self.proc.node.timers.arm(self.now() + seconds, ref, self.proc.pid, kind(step))
         return ref
 
     def complete(self, method: Callable[..., Any], *arguments: Any) -> None:

@@ -86,8 +86,7 @@ class KeyReceipts:
             self._tidy()
             receipt = self._find(once.id)
             if receipt is None and not self.loop.has_row():
-                # Force a save, so that the row is created. Replacing ``books`` with a copy is
-                # enough to count as a change.
+                # Force a save that creates the row. A copy of ``books`` counts as a change.
                 self.life.books = replace(self.life.books)
                 self._save_now()
                 receipt = self._find(once.id)
@@ -160,25 +159,18 @@ class KeyReceipts:
         return reply if call.once.sender is None else _from_receipt(reply.from_, call.once, data)
 
     def _save(self, once: Once, reply: bytes | None) -> None:
-        life = self.life
         receipt = Receipt(self.wall(), once.fingerprint, once.sender, reply)
-        life.books = life.books.with_receipt(once.id, receipt)
-
-    def _bytes_in_row(self) -> int:
-        return sum(len(one.reply or b"") for one in self.life.books.receipts.values())
+        self.life.books = self.life.books.with_receipt(once.id, receipt)
 
     def _find(self, id_: str) -> Receipt | None:
         if (receipt := self.life.books.receipts.get(id_)) is not None:
             return receipt
         if id_ not in self.archived:
-            queued_ids = self._queued_ids() if self.loop.has_row() else []
+            proc = self.loop.proc
+            waiting = queued(proc, MAX_SNAPSHOTS) if self.loop.has_row() and unread(proc) else ()
             with _declining():
-                self.archived = self.store.archived([id_, *queued_ids])
+                self.archived = self.store.archived([id_, *_ids_in(waiting)])
         return self.archived.pop(id_)
-
-    def _queued_ids(self) -> list[str]:
-        proc = self.loop.proc
-        return _ids_in(queued(proc, MAX_SNAPSHOTS) if unread(proc) else ())
 
     def _tidy(self) -> None:
         """Archive the row's receipts if they are many, large or old. Changes are saved first."""
@@ -189,7 +181,8 @@ class KeyReceipts:
         # Allow more receipts during a batch, because archiving would force an early save.
         most = MAX_IN_ROW + (MAX_SNAPSHOTS if life.gate.unsaved else 0)
         is_old = self.wall() - next(iter(receipts.values())).at > RETENTION
-        if is_old or len(receipts) >= most or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
+        size = sum(len(one.reply or b"") for one in receipts.values())
+        if is_old or len(receipts) >= most or size >= MAX_BYTES_IN_ROW:
             if life.gate.unsaved:
                 self._save_now()
             with _declining():

@@ -5,6 +5,7 @@ Whatever ends the process, its snapshots are saved, or else go to a successor in
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 from otpy._distribution.codec import decode, encode_stored
@@ -25,35 +26,17 @@ LOG = logger("otpy.horde")
 Release = Callable[[Waiters], None]  # sends the replies and runs the effects of a save
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Saving:
     """Saves the state of one key. The key's process calls the methods, unless noted."""
 
-    __slots__ = (
-        "child",
-        "doubt",
-        "horde",
-        "life",
-        "since",
-        "storage",
-        "store",
-    )
-
-    def __init__(
-        self,
-        horde: str,
-        child: KeyedChild,
-        life: SavedLife,
-        store: Store,
-        storage: Storage,
-    ) -> None:
-        self.horde = horde
-        self.child = child
-        self.life = life
-        self.store = store
-        self.storage = storage
-        self.since: float | None = None  # when the current save began; None between saves
-        # The error for callers if it is unknown whether the last save worked.
-        self.doubt: Any = None
+    horde: str
+    child: KeyedChild
+    life: SavedLife
+    store: Store
+    storage: Storage
+    since: float | None = None  # when the current save began; None between saves
+    doubt: Any = None  # the error for callers if it is unknown whether the last save worked
 
     @property
     def records_each_message(self) -> bool:
@@ -143,8 +126,7 @@ class Saving:
         except Refused, Superseded:
             raise
         except Exception:
-            # A bug in a callback. Drop the changes, because the next process would fail on them
-            # too.
+            # A callback has a bug. Drop the changes, on which the next process would fail too.
             life.drop_changes()
             raise
         finally:

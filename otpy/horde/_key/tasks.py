@@ -57,8 +57,7 @@ class KeyTasks:
         # The ids of the saved requests that are being sent now, and that the receiver has certainly
         # not handled in any earlier attempt.
         self.unhandled: set[str] = set()
-        # The tasks and receipts at the end of the last call of ``advance``. That method compares
-        # against this value to skip needless work.
+        # The books at the end of the last ``advance``, which has nothing to do until they change.
         self.planned: Books | None = None
         self.is_notified = False
         self.timer: Ref | None = None
@@ -116,14 +115,12 @@ class KeyTasks:
         self.life.effects.append(partial(function, *arguments))
 
     def _arm(self, wall: float) -> None:
-        timers = self.node.timers
         if self.timer is not None:
-            timers.cancel(self.timer, 0.0)
+            self.node.timers.cancel(self.timer, 0.0)
         self.next_time = self.schedule.next_time()
         if self.next_time < inf:
-            self.timer = self.node.new_ref()
-            when = self.loop.now() + max(0.0, self.next_time - wall) + TIMER_SLACK
-            timers.arm(when, self.timer, self.loop.proc.pid, TaskStep(self._look_again))
+            seconds = max(0.0, self.next_time - wall) + TIMER_SLACK
+            self.timer = self.loop.arm(seconds, self._look_again, TaskStep)
 
     def _look_again(self) -> None:
         self.planned = None
@@ -194,9 +191,8 @@ class KeyTasks:
             # the save, the key's next process can still collect the outcome.
             self._after_save(self.task_runner.drop, run)
             for task, outcome in zip(run.tasks, run.outcomes or (), strict=False):
-                if self.schedule.ran(task, outcome, wall) and isinstance(
-                    outcome, Blocked | ReceiverLost
-                ):
+                is_recorded = self.schedule.ran(task, outcome, wall)
+                if is_recorded and isinstance(outcome, Blocked | ReceiverLost):
                     self._log_block(task, outcome.error)
             for request in self.unhandled & run.unhandled:
                 self.schedule.note(request, is_unhandled=True)

@@ -13,13 +13,13 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from otpy._behaviours._read_only import DATA_CLASS_MARKS, is_of_program
 from otpy._distribution.codec.format import PLAIN
-from otpy._runtime.node import Node
 from otpy._runtime.signatures import annotations
 from otpy._system.thread_locks import RLock
 from otpy.horde._key.code_facts import names_in
@@ -217,43 +217,34 @@ class ServerClass:
 
 
 class ServerClasses(dict[type, ServerClass]):
-    """A node's classes of durable servers."""
+    """A node's classes of durable servers, which share the watches of their classes."""
+
+    def __init__(self) -> None:
+        self.watches = ClassWatches()
+
+    def __missing__(self, cls: type) -> ServerClass:
+        return self.setdefault(cls, ServerClass(cls, self.watches))
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class DataGuard:
     """Checks the callbacks of one server. Only the server's process calls the methods."""
 
-    __slots__ = (
-        "aliased",
-        "aliases",
-        "callback",
-        "exempt",
-        "picture",
-        "reported",
-        "server",
-        "server_class",
-        "state",
-        "state_class",
-        "watches",
-    )
+    server: object
+    server_class: ServerClass
+    picture: Picture | None = None
+    exempt: frozenset[str] = field(init=False)  # the attributes of ``self`` that are not watched
+    # The attributes that lead into the state ``aliased``, so that their changes are saved.
+    aliases: frozenset[str] = frozenset()
+    aliased: object = None
+    reported: frozenset[str] = frozenset()  # the places that the log has named
+    callback: str | None = None  # the checked callback that is running
+    state: object = None  # the state with which that callback began
+    state_class: type | None = None
+    watches: tuple[ClassWatch, ...] = ()  # the watches that know of that callback
 
-    def __init__(self, node: Node, server: object) -> None:
-        cls = type(server)
-        classes = node.own(ServerClasses)
-        if cls not in classes:
-            classes.setdefault(cls, ServerClass(cls, node.own(ClassWatches)))
-        self.server = server
-        self.server_class = classes[cls]
-        self.picture: Picture | None = None
-        self.exempt = self.server_class.transient  # the attributes of ``self`` that are not watched
-        # The attributes that lead into the state ``aliased``, so that their changes are saved.
-        self.aliases: frozenset[str] = frozenset()
-        self.aliased: object = None
-        self.reported: frozenset[str] = frozenset()  # the places that the log has named
-        self.callback: str | None = None  # the checked callback that is running
-        self.state: object = None  # the state with which that callback began
-        self.state_class: type | None = None
-        self.watches: tuple[ClassWatch, ...] = ()  # the watches that know of that callback
+    def __post_init__(self) -> None:
+        self.exempt = self.server_class.transient
 
     def _new_picture(self, limit: int) -> Picture:
         skipped = self.exempt | self.aliases

@@ -86,7 +86,7 @@ class KeyWatchers:
         loop = self.loop
         gate = loop.life.gate
         has_row = loop.has_row() or (bool(gate.unsaved) and loop.life.saves != "interval")
-        digest = gate.unsaved[-1].digest if gate.unsaved else gate.saved_digest
+        digest, _, _ = gate.latest()
         return loop.proc.pid, has_row, b"%b%r" % (digest or b"", loop.life.alarm_time)
 
     def drop_cancelled(self) -> None:

@@ -24,7 +24,7 @@ DELETING = "deleting"  # the reason for refusing a saved request while the serve
 # The reason for refusing a saved request if the sender's previous request is still unhandled.
 OUT_OF_ORDER = "out_of_order"
 REPLY_LOST = ("reply_lost", "the request with this id was handled, but its reply was not saved")
-SUPERSEDED = ("shutdown", "superseded")
+SUPERSEDED = ("shutdown", "superseded")  # exit reason: another process has saved first
 # The maximum number of retries of a request after the server's process has died. A limit is needed
 # because the request itself may be what kills the process.
 MAX_REPEATS = 3

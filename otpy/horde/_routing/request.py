@@ -5,6 +5,7 @@ The caller first asks the horde's supervisors directly, and otherwise waits at t
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 from otpy import gen_server
@@ -15,6 +16,7 @@ from otpy._runtime.node import Node
 from otpy.horde._routing._machines.routes import Key, Target
 from otpy.horde._routing._machines.search import ABSENT, CRASHED, NO_ANSWER, STARTING, Search, Start
 from otpy.horde._routing.key_values import DELETED, KeyedChild, described
+from otpy.horde._routing.repeats import word_of
 from otpy.horde._routing.router import cause, router
 from otpy.horde._routing.targets import Targets
 from otpy.terms.errors import (
@@ -45,34 +47,24 @@ class _NoProcess(Exception):
     """Raised to leave the retry loop of ``stop`` when the server is not running."""
 
 
+@dataclass(eq=False, repr=False)
 class KeyRequest:
-    """One request to a server whose pid must be found.
+    """One request to a server whose pid must be found."""
 
-    ``called`` describes the user's call in error messages.
-    """
+    node: Node
+    key: Key
+    child: KeyedChild
+    called: tuple[Any, ...]  # describes the user's call in error messages
+    began: float
+    timeout: float | None
+    ask: Callable[..., Any] = gen_server.call  # calls the supervisors and the router
+    attempts: int = 0  # how often ``find`` has looked for a process for this request
 
-    def __init__(
-        self,
-        node: Node,
-        key: Key,
-        child: KeyedChild,
-        called: tuple[Any, ...],
-        began: float,
-        timeout: float | None,
-        ask: Callable[..., Any] = gen_server.call,
-    ) -> None:
-        self.node = node
-        self.key = key
-        self.child = child
-        self.called = called
-        self.began = began
-        self.timeout = timeout
-        self.ask = ask  # the function with which supervisors and the router are called
-        self.targets = node.own(Targets)
-        self.attempts = 0  # how often ``find`` has looked for a process for this request
+    def __post_init__(self) -> None:
+        self.targets = self.node.own(Targets)
         # Start the router now, because a stopping node waits for casts only if its router was
         # running before the stop began.
-        router(node)
+        router(self.node)
 
     def left(self) -> float | None:
         """Return the seconds until the timeout."""
@@ -201,6 +193,5 @@ class KeyRequest:
 
 def _is_crash(error: CallExit) -> bool:
     """Return whether a request to stop has failed because the server's own code crashed."""
-    word = error.reason[0] if is_tuple(error.reason) and error.reason else error.reason
-    is_unreached = isinstance(error, CallTimeout) or is_word(word, "nodedown", "calling_self")
-    return not (is_unreached or is_word(word, "not_saved"))
+    is_other_failure = is_word(word_of(error.reason), "nodedown", "calling_self", "not_saved")
+    return not (is_other_failure or isinstance(error, CallTimeout))

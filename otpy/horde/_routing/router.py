@@ -5,6 +5,7 @@ failed, or if the router already has a route to the server, so that no call over
 """
 
 import threading
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -163,8 +164,7 @@ class Router(InternalServer[RouterState]):
                     route = state.watched[state.monitors[number]]
                     limit = limit or NO_LIMIT
                     effects = machine.acknowledged(route, taken, greeting, limit, _now())
-                    # Update the backlog before answering, so that a woken caller sees the free
-                    # room.
+                    # Update the backlog first, so that a woken caller sees the free room.
                     _update_backlog(state, route.key)
                     self._do(state, effects)
             case (str("$casts"),):
@@ -216,8 +216,7 @@ class Router(InternalServer[RouterState]):
         machine = state.machine
         now = _now()
         answer = answer if ok else ("elsewhere", None)
-        word = answer[0]
-        rest = answer[1:]
+        word, *rest = answer
         if word != "elsewhere" and route.asked is not None:
             state.hosts[route.key[0]] = route.asked
         match word, rest:
@@ -306,7 +305,7 @@ def _count_losses(state: RouterState, route: Route, count: int) -> None:
         state.losses[name] = Losses(Problem(current().node, LOG, MAILBOX_FULL, name), route)
     losses = state.losses[name]
     losses.route = route
-    losses.count = losses.count + count
+    losses.count += count
     losses.at = _now()
     if losses.count == count:  # report the first loss at once, and later losses at the next tick
         _report_losses(state, name)
@@ -356,9 +355,7 @@ def _report(dropped: Dropped) -> None:
 
 def _drain(is_last: bool, _reason: Any, seconds: float) -> None:
     """Wait until a stopping node's casts are delivered. The last wait reports undelivered casts."""
-    try:
+    with suppress(CallExit):  # the casts that are left are reported below
         gen_server.call(ROUTER, ("drain",), timeout=seconds * DRAIN_SHARE)
-    except CallExit:
-        pass  # the casts that are left are reported below
     if is_last:
         gen_server.call(ROUTER, ("give_up",))

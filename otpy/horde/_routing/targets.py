@@ -90,8 +90,7 @@ class Targets:
         # For each horde that this node does not run: its supervisors, and the owner of each shard.
         self.shards: dict[str, tuple[list[Pid], list[Pid]]] = {}
         self.hosts: WeakValueDictionary[str, Host] = WeakValueDictionary()
-        # By horde and node: the supervisors that use, or may use, a different database than this
-        # node.
+        # By horde and node: the supervisors that use, or may use, another database than this node.
         self.barred: dict[str, dict[str, Pid]] = {}
         self.routes: dict[Key, Route] = {}
         self.backlogs: dict[Key, Backlog] = {}

@@ -33,17 +33,6 @@ NO_STATE = "substr(identity, 1, 0)"
 # The condition for rows that may have saved tasks. In these rows the column ``alarm`` is the next
 # wake-up of any kind, and the user's own alarm is stored inside the column ``state``.
 MAY_HAVE_TASKS = f"alarm IS NOT NULL AND substr(state, 1, {len(BEGINNING)}) = :beginning"
-QUERIES = (
-    "prefixes",
-    "samples",
-    "count",
-    "page",
-    "task_page",
-    "rows_of_id",
-    "rows_of_identity",
-    "rows_of_keys",
-    "request_ids",
-)
 Cursor = tuple[str, int]  # the last id of a page, and the row limit of the next page
 # Where a listing of tasks continues: the last row's alarm (or a start time), the last row's id, and
 # the row limit of the next page.
@@ -248,7 +237,7 @@ def _fitting(lengths: Rows) -> list[str]:
 
 
 def queries(names: RowNames) -> dict[str, Callable[..., Any]]:
-    """Return the functions for ``QUERIES``. Each takes the table as its first argument."""
+    """Return the queries by their names. Each takes the table as its first argument."""
     return {
         "prefixes": partial(prefixes, names),
         "samples": partial(samples, names),

@@ -14,6 +14,7 @@ Rules:
 """
 
 from collections.abc import Iterable
+from itertools import takewhile
 from typing import Any
 
 from msgspec.structs import replace
@@ -76,10 +77,7 @@ class EntryIndex:
     # Reading entries.
 
     def entry(self, key: Key) -> Entry | None:
-        """Return a child's record in the replicated map, or None.
-
-        If several nodes have written the record concurrently, return the version that wins.
-        """
+        """Return a child's entry, or None. Of concurrent entries, return the one that wins."""
         found = self.entries.get(key)
         return None if found is None else found[1]
 
@@ -258,24 +256,15 @@ class EntryIndex:
         self.now = now
         if lost_at is not None:
             self.last_loss = max(self.last_loss, lost_at)
-        expired: list[Key] = []
-        for key, (_, until) in self.tombstones.items():
-            if until > now:
-                break
-            expired.append(key)
-        for key in expired:
+        for key in list(takewhile(lambda key: self.tombstones[key][1] <= now, self.tombstones)):
             del self.tombstones[key]
         if any(one < self.me for one in members):
             return
-        due: list[Key] = []
-        for key, since in self.ended_at.items():
-            if now - since <= REMEMBERED_TIME:
-                break
+        old = takewhile(lambda one: now - one[1] > REMEMBERED_TIME, self.ended_at.items())
+        for key, since in list(old):
             if lost_at is None or self.known_since[key] > lost_at or now - since > ABSENCE_TIMEOUT:
-                due.append(key)
-        for key in due:
-            self.map.delete(key)
-            self._remove(key)
+                self.map.delete(key)
+                self._remove(key)
 
     def forget_supervisor(self, pid: Pid) -> None:
         """Remove an ended supervisor's records from the replicated map."""

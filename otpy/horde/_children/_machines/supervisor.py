@@ -173,10 +173,7 @@ class Children(EntryIndex):
         return True
 
     def revive(self, key: Key) -> bool:
-        """Allow a child that has failed too often to start again.
-
-        Return False if the child was not given up.
-        """
+        """Let a child that was given up start again; return False for any other child."""
         entry = self.entry(key)
         if entry is None or entry.state != "given_up":
             return False

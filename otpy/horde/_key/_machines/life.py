@@ -47,7 +47,7 @@
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from math import inf
 from typing import Any, Literal
 
@@ -96,20 +96,19 @@ MAX_SNAPSHOTS = 200
 MAX_SNAPSHOT_BYTES = 2**24
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Life:
     """The life cycle of a key's process without a store.
 
     Only that process calls the methods, except for ``hurry``.
     """
 
-    __slots__ = ("ending", "has_had_request", "phase", "reason", "refuses_from")
-
-    def __init__(self, reason: Reason) -> None:
-        self.reason: Reason = reason
-        self.phase: Phase = "starting"
-        self.ending: Ending | None = None
-        self.has_had_request = False
-        self.refuses_from = inf  # from this time on, requests are left to the next process
+    reason: Reason
+    _: KW_ONLY
+    phase: Phase = "starting"
+    ending: Ending | None = None
+    has_had_request: bool = False
+    refuses_from: float = inf  # from this time on, requests are left to the next process
 
     def _on(self, event: str) -> None:
         self.phase = TRANSITIONS[self.phase][event]
@@ -176,6 +175,7 @@ class Rejection:
     has_caller: bool = False  # True if a caller is known to have waited since ``refusal_from``
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class SavedLife(Life):
     """The life cycle of a key's process with a store.
 
@@ -183,51 +183,33 @@ class SavedLife(Life):
     save, and the caller must send or run them.
     """
 
-    __slots__ = (
-        "alarm",
-        "attempt",
-        "batch_ends",
-        "batch_left",
-        "books",
-        "checked_at",
-        "covered",
-        "deletes_itself",
-        "effects",
-        "gate",
-        "is_full",
-        "is_new",
-        "must_check_row",
-        "pause",
-        "rejection",
-        "replies",
-        "saves",
-        "saves_oldest_first",
-    )
+    saves: Saves
+    _: KW_ONLY
+    phase: Phase = "loading"
+    gate: Gate = field(default_factory=Gate)
+    # The replies that will wait for the save of the next snapshot, and the functions to run then.
+    replies: Waiters = field(default_factory=Waiters)
+    effects: list[Callable[[], object]] = field(default_factory=list[Callable[[], object]])
+    books: Books = NO_BOOKS
+    is_new: bool = True
+    is_full: bool = False  # True while all messages wait for saves, by rule 5
+    must_check_row: bool = False
+    checked_at: float = -inf  # when the latest load or check of the row began
+    # The messages that were already queued when the row was last checked, and therefore need no
+    # check of their own. The oldest message is at the end.
+    covered: list[Any] = field(default_factory=list[Any])
+    deletes_itself: bool = False
+    alarm: Alarm = NO_ALARM
+    attempt: Attempt | None = None
+    batch_left: int = 0  # how many more messages may share the next save
+    batch_ends: float = 0.0
+    pause: float = 0.0  # seconds between a failed save and its retry; 0 while saves succeed
+    # True while snapshots are saved one by one, to find the change that the store rejects.
+    saves_oldest_first: bool = False
+    rejection: Rejection | None = None
 
-    def __init__(self, reason: Reason, saves: Saves) -> None:
-        Life.__init__(self, reason)
-        self.phase = "loading"
-        self.saves: Saves = saves
-        self.gate = Gate()
-        self.replies: Waiters = []  # replies that will wait for the save of the next snapshot
-        self.effects: list[Callable[[], object]] = []  # functions to run after the next save
-        self.books = NO_BOOKS
-        self.is_new = True
-        self.is_full = False  # True while all messages wait for saves, by rule 5
-        self.must_check_row = reason == "recovery"
-        self.checked_at = -inf  # when the latest load or check of the row began
-        # The messages that were already queued when the row was last checked, and therefore need no
-        # check of their own. The oldest message is at the end.
-        self.covered: list[Any] = []
-        self.deletes_itself = False
-        self.alarm = NO_ALARM
-        self.attempt: Attempt | None = None
-        self.batch_left = 0  # how many more messages may share the next save
-        self.batch_ends = 0.0
-        self.pause = 0.0  # seconds between a failed save and its retry; 0 while saves succeed
-        # True while snapshots are saved one by one, to find the change that the store rejects.
-        self.saves_oldest_first = False
-        self.rejection: Rejection | None = None
+    def __post_init__(self) -> None:
+        self.must_check_row = self.reason == "recovery"
 
     # The start.
 
@@ -338,9 +320,7 @@ class SavedLife(Life):
     @property
     def needs_snapshot(self) -> bool:
         """True if anything besides the state has changed since the latest snapshot."""
-        gate = self.gate
-        alarm = gate.unsaved[-1].alarm if gate.unsaved else gate.saved_alarm
-        books = gate.unsaved[-1].books if gate.unsaved else gate.saved_books
+        _, alarm, books = self.gate.latest()
         is_same = self.alarm == alarm and self.books is books
         return not is_same or self.deletes_itself or bool(self.effects)
 

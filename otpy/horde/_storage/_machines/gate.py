@@ -53,6 +53,13 @@ class Gate:
         self.saved_books = NO_BOOKS
         self.unsaved: list[Snapshot] = []
 
+    def latest(self) -> tuple[bytes | None, Alarm, Books]:
+        """Return the digest, the alarm and the books of the latest snapshot, saved or not."""
+        if not self.unsaved:
+            return self.saved_digest, self.saved_alarm, self.saved_books
+        last = self.unsaved[-1]
+        return last.digest, last.alarm, last.books
+
     def waiters(self) -> Waiters:
         """Return the replies and other outputs that wait for a save, the oldest first."""
         return [waiter for snapshot in self.unsaved for waiter in snapshot.waiters]
@@ -73,10 +80,7 @@ class Gate:
         If ``room`` snapshots are unsaved already, ``new`` replaces the last of them.
         """
         last = self.unsaved[-1] if self.unsaved else None
-        digest = self.saved_digest if last is None else last.digest
-        alarm = self.saved_alarm if last is None else last.alarm
-        books = self.saved_books if last is None else last.books
-        if new.data is not None and (new.digest, new.alarm, new.books) == (digest, alarm, books):
+        if new.data is not None and (new.digest, new.alarm, new.books) == self.latest():
             return
         if last is not None and (last.data is None or len(self.unsaved) >= room):
             new.waiters = last.waiters
