@@ -136,8 +136,8 @@ def test_a_first_state_that_the_table_refuses_fails_no_request_with_an_id(shop, 
     for key in "ab":
         call(key, Thing.update({"status": "paying"}), Thing, request_id="place")
         assert shop.row(key, "status") == ("paying",)
-    eventually(lambda: "let the function return None" in caplog.text)
-    assert caplog.text.count("let the function return None") == 1
+    eventually(lambda: "is saved twice" in caplog.text)
+    assert caplog.text.count("is saved twice") == 1
 
     with pytest.raises(MaybeHandled):  # a change is never saved without its row
         call("c", Thing.update({"cents": 1}), Thing, request_id="place")

@@ -10,7 +10,7 @@ from otpy._runtime._current import current_for_blocking
 from otpy._runtime.arguments import check_timeout
 from otpy.horde._api.requests import TIMEOUT, Timeout, check_stored, checked_key
 from otpy.horde._children.member import Name
-from otpy.horde._key.horde import Hordes
+from otpy.horde._key.horde import row_names
 from otpy.horde._routing.key_values import KeyedChild, identity
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._storage.browsing import Columns
@@ -79,9 +79,7 @@ def stored_pages(
     me = current_for_blocking("horde.stored_states")
     name, _ = checked_key(me, horde, (cls, None))
     check_stored("stored_states", cls)
-    hosted = me.node.own(Hordes).by_name.get(name)
-    names = RowNames(name) if hosted is None else hosted.storage.names
-    return _decoded(names, cls, _pages(horde, cls, timeout))
+    return _decoded(row_names(me.node, name), cls, _pages(horde, cls, timeout))
 
 
 def _pages(horde: Name, cls: type, timeout: float | None) -> Iterator[Rows]:

@@ -300,9 +300,8 @@ def _run_effect(loop: DurableLoop, effect: Callable[[], object]) -> None:
         if is_coroutine(result := effect()):
             process.await_coroutine(result)
     except Exception as error:  # noqa: BLE001 - the change is saved, so the key goes on
-        LOG.error(
-            "a function of horde.after_save has failed in %s", loop.local.title, exc_info=error
-        )
+        text = "a function of horde.after_save has failed in %s"
+        LOG.error(text, loop.local.title, exc_info=error)
     if loop.life.books is not loop.life.gate.saved_books or loop.life.effects:
         loop.saved_tasks().notify()
 

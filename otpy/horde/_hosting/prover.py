@@ -25,7 +25,7 @@ from otpy.terms.pid import Pid
 
 ANSWER_TIMEOUT = 15.0  # seconds to wait for the other node; longer than its query may take
 # Seconds to wait before asking the other node a second time. That node's horde may still be
-# starting, or the test row may not have been replicated to that node's database server yet.
+# starting, or the proof may not have been replicated to that node's database server yet.
 SECOND_LOOK = 0.1
 OUTAGE_PAUSE = 0.25  # seconds between two attempts while a database cannot be read
 # Seconds between two attempts while the database cannot be written, or the two databases differ.

@@ -15,6 +15,7 @@ from otpy.horde._key.local_key import LocalKey
 from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._routing.key_values import is_identity
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.table import Table
 from otpy.horde._tasks.runner import TaskRunner
@@ -118,6 +119,12 @@ class Hordes:
         self.by_name: WeakValueDictionary[str, LocalHorde] = WeakValueDictionary()
         # Whether each horde has a database, by name; stopped hordes stay listed.
         self.has_table: dict[str, bool] = {}
+
+
+def row_names(node: Node, horde: str) -> RowNames:
+    """Return the names of a horde's classes, even if this node does not run the horde."""
+    hosted = node.own(Hordes).by_name.get(horde)
+    return RowNames(horde) if hosted is None else hosted.storage.names
 
 
 def find(node: Node, name: Name) -> LocalHorde:

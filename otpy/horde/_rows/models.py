@@ -166,10 +166,8 @@ class DjangoModel(Model):
 
         otpy does not run that SQL, so a field that encrypts in SQL would store plain text.
         """
-        find = getattr(field, "get_placeholder_sql", None) or getattr(
-            field, "get_placeholder", None
-        )
-        if find is None:
+        older = getattr(field, "get_placeholder", None)
+        if (find := getattr(field, "get_placeholder_sql", older)) is None:
             return
         from django.db.models.sql import InsertQuery
 

@@ -112,9 +112,7 @@ class UserTable:
         if values is None:
             return self._deletion(key)
         parts = self._parts(key)
-        if wrong := [
-            column for column in parts if values.get(column, parts[column]) != parts[column]
-        ]:
+        if wrong := [column for column, x in parts.items() if values.get(column, x) != x]:
             raise BadArgument(
                 f"the column {wrong[0]} takes the key of the server; leave it out of the "
                 "function's result"
@@ -170,8 +168,7 @@ class UserTable:
         try:
             own = self._condition(self._parts(key))
         except BadArgument:
-            # A key that does not fit the columns has no row, and its server must still be
-            # deletable.
+            # A key that does not fit the columns has no row, but its server must be deletable.
             return None
         return RowChange(self.model.title, self.name, own, None, {})
 

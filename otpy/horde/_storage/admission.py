@@ -21,6 +21,7 @@ The methods that take a table run in a worker of the ``TableQueue``, and raise `
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from otpy._behaviours._outcomes import is_of_otpy
@@ -35,13 +36,15 @@ from otpy.horde._storage.row_names import (
     RowNames,
     declaration,
     is_of_script,
+    loaded_rows,
     name_in,
     renamed,
+    tags_of,
 )
 from otpy.horde._storage.scripts import owner_marks
 from otpy.horde._storage.sql import RowRefused
-from otpy.horde._storage.table import PARTS, StateRow, Table
-from otpy.horde._storage.task_rows import remove_row
+from otpy.horde._storage.table import PARTS, Table
+from otpy.horde._storage.task_rows import remove_row, request_ids
 from otpy.horde._storage.twins import twins_of
 from otpy.terms.errors import NotSendable, StoreError
 from otpy.terms.plain import class_name
@@ -158,13 +161,13 @@ class RowAdmission:
         anything, and ``twins`` has what was found under the identities of its twins.
         """
         names = self.names.of(cls)
-        for identity, tag in _tags(own):
+        for identity, tag in tags_of(own).items():
             name = name_in(identity)
             # A pinned class in a module has said that it was never in a script.
             is_settled = names.is_pinned and name != names.names[0]
             if not is_settled and self.names.class_of(name, owner_marks(tag)) is None:
                 return self.names.script_refusal(cls, name)
-        if (twin := self.saved_twin(cls, _tags(twins))) is None:
+        if (twin := self.saved_twin(cls, tags_of(twins).items())) is None:
             return None
         text = shown(decode(bytes(PARTS.decode(twin)[2])), MAX_TEXT)
         return (
@@ -184,14 +187,12 @@ class RowAdmission:
         cls = self.names.class_of(name_in(identity), frozenset())
         if cls is None:
             return [identity] if table.load([identity]) != [None] else []
-        identities = self.names.identities(cls, identity)
-        own = dict(zip(identities, table.load(identities), strict=True))
+        own = loaded_rows(table, self.names.identities(cls, identity))
         if owned := self.names.owned(cls, own):
             return [*owned]
         self.check(table, cls)
-        twins = self.twins(decode(identity))
-        found = dict(zip(twins, table.load(twins) if twins else (), strict=True))
-        if (refusal := self.key_refusal(cls, own, found)) is not None:
+        twins = loaded_rows(table, self.twins(decode(identity)))
+        if (refusal := self.key_refusal(cls, own, twins)) is not None:
             raise RowRefused(refusal)
         return []
 
@@ -202,37 +203,41 @@ class RowAdmission:
 
     def queries(self) -> dict[str, Callable[..., Any]]:
         """Return the queries that other processes may ask for, each with the table as argument."""
-        queries = browsing.queries(self.names)
-        queries["prefixes"] = self._checked(queries["prefixes"])
-        queries["keys"] = self._checked(self.names.keys)
-        queries["remove"] = self.remove
-        return queries
+        return {
+            "keys": partial(self._checked, self.names.keys),
+            "prefixes": partial(self._checked, partial(browsing.prefixes, self.names)),
+            "remove": self.remove,
+            "samples": partial(browsing.samples, self.names),
+            "count": browsing.count,
+            "request_ids": request_ids,
+            "page": partial(browsing.page, self.names),
+            "task_page": browsing.task_page,
+            "rows_of_id": browsing.rows_of_id,
+            "rows_of_identity": browsing.rows_of_identity,
+            "rows_of_keys": partial(browsing.rows_of_keys, self.names),
+        }
 
-    def _checked(self, listing: Callable[..., Any]) -> Callable[..., Any]:
-        def query(table: Table, cls: type, *arguments: Any) -> Any:
-            self.check(table, cls)
-            return listing(table, cls, *arguments)
-
-        return query
-
-
-def _tags(rows: dict[bytes, Found]) -> list[tuple[bytes, str]]:
-    """Return the identity and the tag of each row that exists. A damaged row has an empty tag."""
-    found = ((x, row) for x, row in rows.items() if row is not None)
-    return [(x, row.tag if isinstance(row, StateRow) else "") for x, row in found]
+    def _checked(self, listing: Callable[..., Any], table: Table, cls: type, *more: Any) -> Any:
+        self.check(table, cls)
+        return listing(table, cls, *more)
 
 
 def _has_qualname(cls: type, name: str) -> bool:
     return name.partition(":")[2] == cls.__qualname__
 
 
+def server_classes() -> list[type]:
+    """Return ``GenServer`` and all its loaded subclasses."""
+    classes: list[type] = [GenServer]
+    for one in classes:  # the list grows meanwhile
+        classes += type.__subclasses__(one)
+    return classes
+
+
 def _neighbours_of(cls: type) -> list[str]:
     """Return the stored names of the program's other server classes."""
-    classes: list[type] = [GenServer]
-    for one in classes:
-        classes += type.__subclasses__(one)
     names: set[str] = set()
-    for one in classes:
+    for one in server_classes():
         if one is not cls and not is_of_otpy(one):
             with suppress(NotSendable):
                 names.add(function_text(one))

@@ -6,7 +6,6 @@ server has rows under several class names (``row_names.py``), only the row that 
 shown.
 """
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -20,7 +19,6 @@ from otpy.horde._storage.row_names import RowNames, is_of_script, name_in
 from otpy.horde._storage.scripts import owner_marks
 from otpy.horde._storage.sql import Dialect, Rows, listed
 from otpy.horde._storage.table import PARTS, Table, _intact, _timestamp
-from otpy.horde._storage.task_rows import request_ids
 
 PREFIX_DIGITS = 32
 PAGE_BYTES = 2**20  # a page ends as soon as its states add up to this many bytes
@@ -234,18 +232,3 @@ def _fitting(lengths: Rows) -> list[str]:
         if total >= PAGE_BYTES:
             break
     return ids
-
-
-def queries(names: RowNames) -> dict[str, Callable[..., Any]]:
-    """Return the queries by their names. Each takes the table as its first argument."""
-    return {
-        "prefixes": partial(prefixes, names),
-        "samples": partial(samples, names),
-        "count": count,
-        "request_ids": request_ids,
-        "page": partial(page, names),
-        "task_page": task_page,
-        "rows_of_id": rows_of_id,
-        "rows_of_identity": rows_of_identity,
-        "rows_of_keys": partial(rows_of_keys, names),
-    }

@@ -44,8 +44,7 @@ def _spec_of(module: str) -> ModuleSpec | None:
 
 def _file_may_define(file: Path, qualname: str) -> bool:
     try:
-        source = file.read_bytes()
-        tree = ast.parse(source)
+        tree = ast.parse(file.read_bytes())
     except OSError, SyntaxError, ValueError:
         return True
     return qualname in _defined_names(tree)

@@ -9,8 +9,7 @@ from otpy.gen_server import GenServer
 from otpy.horde._storage.table import PARTS, StateRow, Table, Write
 
 PROOF = "otpy proof"
-# After this many seconds, a test row counts as abandoned and may be deleted.
-LIFETIME = 20.0
+LIFETIME = 20.0  # seconds after which a proof counts as abandoned, and may be deleted
 MAX_ROWS = 100_000
 
 
@@ -27,13 +26,13 @@ def is_proof(identity: bytes) -> bool:
 
 
 def removal(proof: Write) -> Write:
-    """Return the write that deletes a test row. ``proof`` is the result of ``new_proof``."""
+    """Return the write that deletes a proof. ``proof`` is the result of ``new_proof``."""
     assert proof.row is not None
     return proof._replace(expected=proof.row.tag, row=None)
 
 
 def remove_leftovers(table: Table, wall: float) -> None:
-    """Delete old test rows, which a node leaves behind if it is killed or loses the database."""
+    """Delete old proofs, which a node leaves behind if it is killed or loses the database."""
     for identity in table.keys(PROOF, None, MAX_ROWS):
         _, (written_at, _) = decode(identity)
         if abs(wall - written_at) > LIFETIME:

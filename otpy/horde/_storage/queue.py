@@ -13,7 +13,7 @@ waiting.
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy._runtime._current import current
 from otpy._runtime.process_state import Process
@@ -25,8 +25,6 @@ from otpy.horde._storage.sql import TIMEOUT
 from otpy.horde._storage.table import Table
 from otpy.horde._storage.workers import WorkersByDatabase
 from otpy.terms.errors import StoreError
-
-T = TypeVar("T")
 
 
 class TableQueue:
@@ -63,7 +61,7 @@ class TableQueue:
             of_node.has_waited_in_vain = self.node.clock.now() >= until
         self.workers.has_begun = True
 
-    def query(self, function: Callable[[Table], T]) -> T:
+    def query[T](self, function: Callable[[Table], T]) -> T:
         """Call ``function(table)`` in a worker, and return the result. Raises ``StoreError``."""
         result: T = self.ask("query", Job(function))
         return result

@@ -11,8 +11,9 @@ Each step runs in a process of its own, because it calls the user's code. Cursor
 plain values, so any node can run the next step.
 """
 
+from collections.abc import Sequence
 from functools import partial
-from itertools import islice
+from itertools import batched
 from operator import methodcaller
 from typing import Any, NamedTuple
 
@@ -87,8 +88,7 @@ class Refresh:
         """
         writes = {x.id: write for x in map(Columns._make, rows) if (write := self._write_of(x))}
         results: list[bool | StoreError] = []
-        waiting = iter(writes.values())
-        while batch := [*islice(waiting, BATCH)]:
+        for batch in batched(writes.values(), BATCH, strict=False):
             results += self.query(partial(_write_batch, batch))
         again: list[str] = []
         for (id_, write), result in zip(writes.items(), results, strict=True):
@@ -144,9 +144,8 @@ class Refresh:
                 # This condition is redundant, but MySQL needs it to use the index.
                 terms.append(f"{columns[0]} {operator[0]}= :{name}0")
                 values |= parts
-        query = (
-            f"SELECT {key} FROM {self.user_table.name} WHERE {' AND '.join(terms)} ORDER BY {key}"
-        )
+        where = " AND ".join(terms)
+        query = f"SELECT {key} FROM {self.user_table.name} WHERE {where} ORDER BY {key}"
         with table._request() as sql:
             return sql.ask(query if last else f"{query} LIMIT {PAGE}", **values)
 
@@ -160,7 +159,7 @@ class Refresh:
         return [other for one in own for other in self.names.identities(self.cls, one)]
 
 
-def _write_batch(writes: list[Write], table: Table) -> list[bool | StoreError]:
+def _write_batch(writes: Sequence[Write], table: Table) -> list[bool | StoreError]:
     """Return the outcomes of ``writes``, but raise an error that concerns the whole table."""
     results = table.write(writes)
     for write, result in zip(writes, results, strict=True):

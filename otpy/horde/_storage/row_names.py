@@ -18,8 +18,6 @@ from otpy._distribution.codec import DecodeError, decode, decoding, function_tex
 from otpy._distribution.codec._renaming import with_modules
 from otpy._distribution.codec.format import NAMED, read, write
 from otpy._distribution.codec.naming import former_modules, former_names, loaded, module_name
-from otpy._runtime._mistakes import warning_named
-from otpy.horde._children.reports import LOG
 from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._storage.row_body import Body, converted, unpacked
 from otpy.horde._storage.scripts import (
@@ -34,9 +32,7 @@ from otpy.horde._storage.table import PARTS, Due, StateRow, Table
 from otpy.terms.errors import NotSendable, StoreError
 from otpy.terms.plain import class_name
 
-# A node remembers the class name of the row at which a page of a listing has ended. This is the
-# maximum number of remembered rows.
-MAX_CURSORS = 1_000
+MAX_CURSORS = 1_000  # the most last rows of pages whose class names a node remembers
 MAX_PAGE = 200  # rows that a listing reads at a time under an alternative name of a class
 Found = StateRow | StoreError | None
 
@@ -51,6 +47,16 @@ def renamed(identity: bytes, name: str) -> bytes:
     """Return the identity of the same key under another name of its class."""
     code, _, key = PARTS.decode(identity)
     return write((code, (NAMED, name), key))
+
+
+def tags_of(rows: Mapping[bytes, Found]) -> dict[bytes, str]:
+    """Return the tag of each row that exists, by its identity. A damaged row has an empty tag."""
+    found = ((x, row) for x, row in rows.items() if row is not None)
+    return {x: row.tag if isinstance(row, StateRow) else "" for x, row in found}
+
+
+def loaded_rows(table: Table, identities: list[bytes]) -> dict[bytes, Found]:
+    return dict(zip(identities, table.load(identities) if identities else (), strict=True))
 
 
 def is_of_script(name: str) -> bool:
@@ -102,11 +108,9 @@ class RowNames:
 
     def __init__(self, horde: str) -> None:
         self.horde = horde
-        # While a child of ``multiprocessing`` is loading the script, the script's only module name
-        # is ``__mp_main__``.
+        # While a child of ``multiprocessing`` loads the script, its only name is ``__mp_main__``.
         self.script = import_names("__main__") or import_names("__mp_main__")
         self.classes: dict[type, ClassNames] = {}
-        self.warned: set[str] = set()
         self.cursors: OrderedDict[bytes, str] = OrderedDict()
         self.by_mark: dict[str, str] = {}
         self.indexed = 0  # the number of loaded modules when ``by_mark`` was made
@@ -140,23 +144,15 @@ class RowNames:
     def _file_of(self, cls: type) -> list[str]:
         return self.script if cls.__module__ in MAIN else import_names(cls.__module__)
 
-    def warn(self, kind: str, subject: str, text: str) -> None:
-        """Log "the horde NAME" followed by ``text``, at most once for each ``subject``."""
-        if subject not in self.warned:
-            self.warned.add(subject)
-            LOG.warning("the horde %s %s", self.horde, text, extra=warning_named(kind))
-
     # Finding the row of one server.
 
     def identities(self, cls: type, identity: bytes) -> list[bytes]:
         """Return a server's identity under each name of its class, beginning with ``identity``."""
         return [*dict.fromkeys([identity, *(renamed(identity, x) for x in self.of(cls).names)])]
 
-    def owned(self, cls: type, rows: Mapping[bytes, Found]) -> dict[bytes, StateRow | StoreError]:
+    def owned(self, cls: type, rows: Mapping[bytes, Found]) -> dict[bytes, Found]:
         """Return those of ``rows`` that belong to the server. ``rows`` has all its identities."""
-        found = {x: row for x, row in rows.items() if row is not None}
-        tags = {x: row.tag if isinstance(row, StateRow) else "" for x, row in found.items()}
-        return {one: found[one] for one in self._owned(cls, [*rows], tags)}
+        return {one: rows[one] for one in self._owned(cls, [*rows], tags_of(rows))}
 
     def _owned(
         self, cls: type, identities: Sequence[bytes], tags: Mapping[bytes, str | None]
@@ -206,9 +202,8 @@ class RowNames:
             modules |= dict.fromkeys(MAIN, self._writer(cls, identity, row.tag))
         changed = {old: new for old, new in modules.items() if old != new}
         body = unpacked(row.state, row.alarm)
-        return (
-            converted(body, partial(decoding, partial(with_modules, changed))) if changed else body
-        )
+        translate = partial(decoding, partial(with_modules, changed))
+        return converted(body, translate) if changed else body
 
     def _writer(self, cls: type, identity: bytes, tag: str) -> str:
         """Return the module name that this program uses for the script that saved a row."""
@@ -309,6 +304,5 @@ class RowNames:
     def _name_of_cursor(self, table: Table, cls: type, identity: bytes) -> str:
         if identity in self.cursors:
             return self.cursors[identity]
-        identities = self.identities(cls, identity)
-        rows = self.owned(cls, dict(zip(identities, table.load(identities), strict=True)))
+        rows = self.owned(cls, loaded_rows(table, self.identities(cls, identity)))
         return name_in(next(iter(rows), identity))

@@ -159,11 +159,8 @@ class Memory(SqliteMemory, Sqlite):
 
     def risks(self) -> list[str]:
         is_in_memory = "mode=memory" in self.path or self.path.startswith("file::memory:")
-        return (
-            ["it is in memory, so all states are lost when the program ends; give it a file"]
-            if is_in_memory
-            else []
-        )
+        risk = "it is in memory, so all states are lost when the program ends; give it a file"
+        return [risk] if is_in_memory else []
 
 
 class Twin(Memory):

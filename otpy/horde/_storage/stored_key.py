@@ -152,6 +152,4 @@ def _part_of_identity(columns: Columns, index: int) -> Any:
 
 
 def _time(seconds: float | None) -> datetime | None:
-    if seconds is None:
-        return None
-    return utc_time(min(LAST_TIME, max(0.0, seconds)))
+    return None if seconds is None else utc_time(min(LAST_TIME, max(0.0, seconds)))

@@ -13,14 +13,13 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from math import ceil, inf
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from otpy._runtime._current import current
 from otpy._runtime._watch.stalls import untimed
 from otpy._system.thread_locks import RLock
 from otpy.horde._storage.job import Job
 
-T = TypeVar("T")
 PLANNED_SHARE = 0.75  # the share of a stop's remaining time in which the saves should be done
 
 
@@ -63,10 +62,7 @@ def lending() -> AbstractContextManager[None]:
 
 
 class Turns:
-    """The running and waiting store callbacks of one horde.
-
-    Any process of the node may use this.
-    """
+    """The running and waiting store callbacks of one horde, for any process of the node."""
 
     def __init__(self, limit: int, now: Callable[[], float]) -> None:
         self.limit = limit
@@ -79,7 +75,7 @@ class Turns:
         self.last_duration = 0.0
         self.last_ended_at = -inf
 
-    def run(self, job: Job, callback: Callable[[], T]) -> T:
+    def run[T](self, job: Job, callback: Callable[[], T]) -> T:
         """Run a callback when it is its turn. Raises ``StoreError`` if the job is cancelled."""
         LENDABLE_TURN.set(None if self.is_exact else Turn(self, job))
         try:

@@ -8,6 +8,7 @@ still run its waiting jobs, so that the last saves of its durable servers succee
 import threading
 from collections.abc import Hashable, Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -194,12 +195,9 @@ class Workers:
 
     def _needed(self) -> int:
         """Return how many connections the running hordes may keep. The caller holds the lock."""
-        count = 0
-        for client in self._living_clients():
-            count += client.limit
-            if count >= MAX_CONNECTIONS:
-                return MAX_CONNECTIONS
-        return count
+        # Each horde may keep at least one connection, so the first few hordes decide.
+        clients = islice(self._living_clients(), MAX_CONNECTIONS)
+        return min(MAX_CONNECTIONS, sum(client.limit for client in clients))
 
     def _spare_workers(self, leaving: Client) -> list[Worker]:
         """Return the workers to end now. The others that are not needed end when they are idle."""
@@ -281,8 +279,7 @@ class Workers:
             self._note_answer(lane.client)
         except StoreError as error:
             failure = error
-        except Exception as error:  # noqa: BLE001
-            # A driver may raise anything. The servers report the error and try again.
+        except Exception as error:  # noqa: BLE001 - a driver may raise anything; the servers retry
             failure = StoreError(f"{type_name(error)}: {text_of(error)}")
             table.close()
         finally:

@@ -1,14 +1,11 @@
 """Saved tasks and saved requests: when they are attempted, and the processes that run them.
 
 The files of this package share the following words. ``_key/__init__.py`` explains those about
-saving, such as *snapshot* and *gate*.
+saving, such as *key*, *books* and *receipt*.
 
-- *Key* is short for the durable server that a class and a key address.
 - A *task* is a saved task. It is a *function* from ``horde.start_task``, a *saved request* from
   ``horde.tell``, or a *timer*, which only calls a method of its own key.
-- The *receiver* is the key to which a saved request goes. It keeps a *receipt* with the reply, so
-  that it handles the request only once. Older receipts move from its row to the *archive*.
-- The *books* are the tasks and receipts in a key's row. A *line* is a list of tasks that must run
+- The *receiver* is the key to which a saved request goes. A *line* is a list of tasks that must run
   in order: the requests to one receiver. Any other task is a line by itself.
 - A *run* is one attempt to call a function, or to send some requests to one receiver.
 - A task's *outcome* is its result or its final error. A *delivery* is one attempt to pass the

@@ -167,9 +167,8 @@ def checked_time_limit(option: str, value: Seconds | None) -> float | None:
 
 def _check_policy(name: str, policy: object) -> None:
     is_of_other_kind = type(policy).__module__ in {f"tenacity.{x}" for x in EXAMPLES if x != name}
-    if policy is not None and (
-        is_of_other_kind or isinstance(policy, type) or not callable(policy)
-    ):
+    is_policy = callable(policy) and not isinstance(policy, type) and not is_of_other_kind
+    if policy is not None and not is_policy:
         raise BadArgument(
             f"{name}={shown(policy)}; expected a policy of tenacity, such as {EXAMPLES[name]}"
         )

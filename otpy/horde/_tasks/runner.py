@@ -73,8 +73,7 @@ class TaskRunner:
         self.room = Room(node, max_functions)
         self.lock = self.room.lock
         self.orphans = self.room.shared.orphans
-        # The attempts, by the id of their first task. An attempt stays here until the key has saved
-        # the outcome.
+        # The attempts, by the id of their first task, until the key has saved their outcomes.
         self.runs: dict[str, Run] = {}
         self.subjects = node.own(Subjects)
         self.is_stopping = False
@@ -201,10 +200,7 @@ class TaskRunner:
         self._ended(run, [Blocked("its attempt was killed")])
 
     def tick(self) -> None:
-        """Clean up abandoned runs and ended threads, and warn of delays.
-
-        This runs once a second.
-        """
+        """Clean up abandoned runs and ended threads, and warn of delays, once a second."""
         for run in [*self.runs.copy().values()]:
             if not run.owner.is_alive:
                 run.unclaimed_ticks += 1
@@ -230,7 +226,9 @@ class TaskRunner:
             if seconds < OVERDUE or now < self.warned_at.get(name, -inf) + WARNING_INTERVAL:
                 continue
             self.warned_at[name] = now
-            is_own_limit = self.room.shared.used[name] >= limit
+            option = f"max_running_tasks={self.max_functions}"
+            if self.room.shared.used[name] >= limit:
+                option = f"concurrency={limit}"
             LOG.warning(
                 "a task %s of the horde %s is overdue by %s, because this node has reached the "
                 "limit %s. Tasks of this function that are known to wait here: %d. They are kept, "
@@ -238,9 +236,7 @@ class TaskRunner:
                 name,
                 self.horde,
                 duration_text(seconds),
-                f"concurrency={limit}"
-                if is_own_limit
-                else f"max_running_tasks={self.max_functions}",
+                option,
                 count,
             )
 

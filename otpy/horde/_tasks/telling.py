@@ -183,9 +183,8 @@ class Telling:
             return Failed("its receiver has handled it, but has saved no reply", None)
         reply = decode_exact(data) if data else None
         if isinstance(reply, Failure):
-            return Ended(
-                False, reply.reason, stored_or_empty(reply.reason), error_text(reply.reason)
-            )
+            error = reply.reason
+            return Ended(False, error, stored_or_empty(error), error_text(error))
         return Ended(True, reply, data or b"")
 
 
@@ -193,9 +192,8 @@ def _text(error: Exception) -> str:
     if not isinstance(error, CallExit):
         return error_text(error)
     notes = "".join(f"; {note}" for note in getattr(error, "__notes__", ()))
-    return sendable(redacted(f"the call has failed with {text_of(error.reason)}{notes}"))[
-        :MAX_ERROR
-    ]
+    text = f"the call has failed with {text_of(error.reason)}{notes}"
+    return sendable(redacted(text))[:MAX_ERROR]
 
 
 def tell(

@@ -148,9 +148,8 @@ class Schedule:
             return why
         if task.at is None and task.on_error is None:
             return "it has already failed, and has no on_error"
-        error = "an operator has ended it" + (
-            f"; its last error: {task.error}" if task.error else ""
-        )
+        last_error = f"; its last error: {task.error}" if task.error else ""
+        error = f"an operator has ended it{last_error}"
         task = replace(task, at=wall, unfinished=0, blocks=0, error=error)
         self.holder.books = self.holder.books.with_tasks([_given_up(task, b"")]).edited()
         return None
