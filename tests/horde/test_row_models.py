@@ -201,6 +201,22 @@ def test_other_columns_get_their_defaults_once(empty_shop, db):
     assert empty_shop.run(things.select().where(things.c.id == 2)) == [(2, 6, *ours[2:])]
 
 
+@only("sqlite")
+def test_a_new_row_gets_the_default_factory_of_a_mapped_dataclass(empty_shop, db):
+    class Base(orm.MappedAsDataclass, orm.DeclarativeBase):
+        pass
+
+    class Mapped(Base):
+        __tablename__ = "things"
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+        cents: orm.Mapped[int] = orm.mapped_column(default_factory=lambda: 1)
+        label: orm.Mapped[str | None] = orm.mapped_column("note", default_factory=lambda: "new")
+
+    empty_shop.keep_things_in(Mapped)
+    update(1, Thing, cents=5)
+    assert db.sql("SELECT id, cents, note FROM things") == [(1, 5, "new")]
+
+
 @pytest.mark.parametrize("has_sequence", [False, True])
 def test_a_unique_column_takes_the_key_and_the_database_numbers_the_rows(
     empty_shop, db, has_sequence

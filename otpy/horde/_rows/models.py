@@ -220,6 +220,12 @@ class AlchemyModel(Model):
         self.names = {name: str(x.name) for name, x in named if table.columns.contains_column(x)}
         super().__init__([str(name) for name in (table.schema, table.name) if name], key)
         self.key = self.key or [str(column.name) for column in table.primary_key]
+        # A mapped dataclass calls these in its ``__init__``, so its columns do not know of them.
+        self.factories = {
+            self.names[name]: field.default_factory
+            for name, field in getattr(given, "__dataclass_fields__", {}).items()
+            if name in self.names and callable(field.default_factory)
+        }
 
     def columns(self) -> list[str]:
         return [*self.fields]
@@ -242,8 +248,9 @@ class AlchemyModel(Model):
         return AlchemyBackend(vendor, is_mariadb)
 
     def defaults(self, given: Values, backend: Any) -> Values:
+        values = {column: make() for column, make in self.factories.items() if column not in given}
+        given = {**given, **values}
         context = InsertContext({self.fields[x].key: value for x, value in given.items()})
-        values: dict[str, Any] = {}
         for column, field in self.fields.items():
             default = field.default
             if default is None or column in given:

@@ -40,8 +40,7 @@ class Row:
     SQL expressions are refused, and so are fields that convert their values in SQL.
 
     **With SQLAlchemy**, otpy uses neither your engine nor instances of your class. So it ignores
-    ``version_id_col``, the engine's ``json_serializer``, and the ``default_factory`` of a mapped
-    dataclass, for which you can use ``insert_default``.
+    ``version_id_col`` and the engine's ``json_serializer``.
 
     **Foreign keys.** Give a foreign key as an id, commit its row before you call the server, and
     protect that row from deletion. If another table refers to the server's row, use a reference
