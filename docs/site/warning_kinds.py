@@ -86,18 +86,6 @@ WARNINGS: dict[str, Kind] = {
             "`django_db(transaction=True)`."
         ),
     ),
-    "replaced_saved_state": Kind(
-        loggers=("otpy.gen_server",),
-        quote="has called horde.handed_over() and returned another state",
-        cause=(
-            "`init` has read the saved or moved state with `horde.handed_over`, but has returned a "
-            "different state, which replaces it."
-        ),
-        remedy=(
-            "Unless this is a migration, return the state that you were given, as in "
-            "`Ok(horde.handed_over(default=[]))`."
-        ),
-    ),
     "slow_saves": Kind(
         loggers=("otpy.gen_server",),
         quote="gets calls faster than it can save their changes",
@@ -112,12 +100,12 @@ WARNINGS: dict[str, Kind] = {
         ),
     ),
     "state_saved_without_row": Kind(
-        loggers=("otpy.supervisor",),
-        quote="has saved an unchanged state of",
+        loggers=("otpy.gen_server",),
+        quote="is saved twice, because your table refuses its row",
         cause=(
-            "The `horde.Row` of an unchanged state was refused, so the horde has saved the state "
-            "without a row in your table. The state from `init` often lacks values that the table "
-            "requires."
+            "The horde has saved a state that no request has changed, for example before a new "
+            "server handles a request with an id. Your table has refused the `horde.Row` of that "
+            "state, so the horde has repeated the save without the row."
         ),
         remedy="Let the function of the `horde.Row` return `None` for that state.",
     ),
@@ -141,18 +129,6 @@ WARNINGS: dict[str, Kind] = {
             "again if the server crashes or restarts before it has handled the result."
         ),
         remedy="Return plain data, such as `response.json()` instead of the response.",
-    ),
-    "unsearched_task_table": Kind(
-        loggers=("otpy.gen_server",),
-        quote="cannot search its table for failed tasks",
-        cause=(
-            "The horde's search for failed tasks keeps failing, although the database answers "
-            "other queries. The problem `horde_tasks` may therefore be missing or out of date."
-        ),
-        remedy=(
-            "Run `otpy tasks` to list the failed tasks, and look in the database's log for the "
-            "reason why the query fails."
-        ),
     ),
     "unverified_horde_database": Kind(
         loggers=("otpy.gen_server",),

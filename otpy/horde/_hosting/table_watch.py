@@ -11,7 +11,6 @@ from functools import partial
 
 from otpy import process
 from otpy._runtime._current import current
-from otpy._runtime._mistakes import warn_once
 from otpy._runtime.problems import Problem
 from otpy.horde._key._machines.life import ALARM_PAUSES
 from otpy.horde._key.horde import LocalHorde
@@ -32,10 +31,9 @@ FAILING_INTERVAL = 10.0  # seconds between two routine searches for failing alar
 FAILING_ATTEMPTS = 3  # an alarm is reported as failing from this attempt on
 PAUSE_PER_SECOND = 5  # seconds to pause for each second that the searches have taken
 EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
-LONE_FAILURES = 5  # warn after this many failed searches in a row while other queries succeed
+LONE_FAILURES = 5  # failed searches in a row, while other queries succeed, until that is reported
 UNSEARCHED = (
-    "The horde {} cannot search its table for failed tasks, although the database answers other "
-    "queries. So the node's report of such tasks, horde_tasks, may be missing or out of date. Run "
+    "cannot search its table for failed tasks, although the database answers other queries. Run "
     "'otpy tasks' to list them"
 )
 EXPIRED_AT_ONCE = 500  # the maximum number of receipts that one query removes or renews
@@ -102,7 +100,7 @@ class TableWatch:
                 lone_failures = lone_failures + 1 if queue.client.answers > answers else 0
             answers = queue.client.answers
             if lone_failures == LONE_FAILURES:
-                warn_once(self.node, "unsearched_task_table", UNSEARCHED.format(self.horde.name))
+                self.trouble.report(f"the horde {self.horde.name} {UNSEARCHED}", logging.ERROR)
             with suppress(StoreError):  # the waker still reports a failing alarm when it is due
                 self._find_failing(queue)
             self._expire_receipts(queue)
@@ -137,9 +135,8 @@ class TableWatch:
         if found is None:
             self.trouble.clear()
         else:
-            self.trouble.report(
-                f"the horde {self.horde.name} {trouble_text(*found)}", logging.ERROR
-            )
+            text = f"the horde {self.horde.name} {trouble_text(*found)}"
+            self.trouble.report(text, logging.ERROR)
 
     def _expire_receipts(self, queue: TableQueue) -> None:
         now = self.node.clock.now()

@@ -43,6 +43,7 @@ from otpy.horde._children.local_child import callback
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
 from otpy.horde._key.constants import ClassConstants
 from otpy.horde._key.copies import copy_plain_call
+from otpy.horde._key.first_reads import FirstRead, TrustedReads
 from otpy.horde._key.first_state import check_first_state, own_first_state
 from otpy.horde._key.fresh_values import has_fresh_value
 from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
@@ -52,7 +53,6 @@ from otpy.horde._key.loop import KeyLoop, Step, waits
 from otpy.horde._key.overload import Overload
 from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._key.saving import LOG, Release, Saving
-from otpy.horde._key.state_warnings import FirstRead, TrustedReads
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
 from otpy.horde._key.unsaved_data import DataGuard, ServerClasses

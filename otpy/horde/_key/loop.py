@@ -44,7 +44,6 @@ from otpy.horde._key.copies import copy_of_reply
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
-from otpy.horde._key.state_warnings import check_taken_over
 from otpy.horde._routing.key_values import (
     DELETED,
     HAND_OFF,
@@ -70,6 +69,11 @@ ARRIVAL_TIME = 30.0  # seconds for which a key waits for the request that has st
 TIME_AFTER_MOVE = 1.0
 CHECKED_STATES = 20  # after how many requests of each class a node test-encodes the state
 LONG_IDLE = 5  # warn if timers keep a key running for this many times its ``idle_timeout``
+REPLACED = (
+    "%s starts with another state than the saved or moved one, because its init has called "
+    "horde.handed_over() and returned another state. Unless this is a migration, return what "
+    "handed_over() has given you, as in Ok(horde.handed_over(default=[]))"
+)
 
 
 class Step(Notice):
@@ -195,7 +199,7 @@ class KeyLoop(ChildLoop):
         self.is_blank = not inherited
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
-            check_taken_over(self.horde, self.child[0], inherited[0], self.state)
+            self._log_if_replaced(inherited[0])
         self._own_first_state(given, inherited)
         timeout = self.horde.key_options.idle_timeout
         if timeout is not None:
@@ -208,6 +212,12 @@ class KeyLoop(ChildLoop):
         self.complete(Loop.init_done, self, Ok(self.state, given.timeout, given.continue_))
         if timeout is not None:
             self._note_timers()
+
+    def _log_if_replaced(self, given: Any) -> None:
+        with suppress(NotSendable):
+            if self.state is given or encode_stored(self.state) == encode_stored(given):
+                return
+        LOG.warning(REPLACED, self.local.title)
 
     def _own_first_state(self, given: Ok[Any], inherited: tuple[Any, ...]) -> None:
         """Make sure that the state belongs to this key alone, if it is saved."""
