@@ -120,7 +120,6 @@ class Replica:
                 self.flushing -= 1
 
     def do(self, effects: Effects) -> None:
-        """Carry out effects."""
         for effect in effects:
             match effect:
                 case Send(pid, message):

@@ -159,8 +159,6 @@ def find(node: Node, name: Name) -> Tracker:
 
 
 class State:
-    """The state of a server."""
-
     def __init__(self, tracker: Tracker) -> None:
         self.tracker = tracker
         self.waits = False  # True while a ``GRACE_DUE`` is due

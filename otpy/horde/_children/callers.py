@@ -38,14 +38,12 @@ class Callers:
         return bool(self.starts or self.ends)
 
     def terminate(self, key: Key, caller: From) -> None:
-        """Handle ``terminate_child``."""
         if self.children.terminate(key):
             self.ends[key] = caller
         else:
             reply(caller, (False, "not_found"))
 
     def restart(self, key: Key, caller: From) -> None:
-        """Handle ``restart_child``."""
         if self.children.revive(key):
             self.starts[key] = caller
         else:

@@ -932,7 +932,6 @@ class DurableLoop(KeyLoop):
     # The alarm.
 
     def set_alarm(self, at: float | None) -> None:
-        """Replace the alarm."""
         self.life.set_alarm(at)
         if self.life.phase != "starting":
             self._arm_alarm()

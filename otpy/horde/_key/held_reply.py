@@ -57,7 +57,6 @@ class HeldReply:
             return self._value
 
     def send(self, me: Process) -> None:
-        """Answer the call."""
         answer_later(me, self.from_, True, self.value())
 
     def is_wanted(self, me: Process) -> bool:

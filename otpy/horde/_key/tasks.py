@@ -69,7 +69,6 @@ class KeyTasks:
 
     @property
     def is_alive(self) -> bool:
-        """True until the process has ended."""
         return self.loop.proc.alive
 
     def notify(self) -> None:

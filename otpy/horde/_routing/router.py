@@ -102,8 +102,6 @@ class Losses:
 
 @dataclass(slots=True)
 class RouterState:
-    """The state of a router."""
-
     targets: Targets
     machine: Routes
     hosts: dict[str, str]  # for each horde, the node that last answered a search

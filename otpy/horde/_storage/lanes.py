@@ -85,7 +85,6 @@ class Lane:
         return [*jobs.values()]
 
     def take_all(self) -> list[Job]:
-        """Remove and return all jobs."""
         self._drain_arrivals()
         jobs = [*self.waiting]
         self.waiting.clear()

@@ -21,7 +21,6 @@ class Setbacks:
         self._numbers = count(1)
 
     def note_locked(self, id_: str) -> None:
-        """Note that a write has met a lock."""
         if len(self._locked) >= CAPACITY:
             self._locked.clear()
         self._locked.add(id_)

@@ -64,6 +64,5 @@ class Storage:
             return True
 
     def close(self) -> None:
-        """Close the connections."""
         if self.queue is not None:
             self.queue.close()

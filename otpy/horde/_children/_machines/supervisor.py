@@ -37,8 +37,6 @@ Gone = Callable[[Pid], bool]
 
 @dataclass(slots=True)
 class Start:
-    """Start a child."""
-
     key: Key
     entry: Entry
 

@@ -28,7 +28,6 @@ class FailedStarts:
     is_hurried: bool = False  # True once a caller has cut the current pause short
 
     def failed(self, now: float, reason: Any) -> None:
-        """Note a failed start."""
         self.reason = reason
         self.fails_callers = now >= self.since + CALLERS_PATIENCE
         self.is_hurried = False

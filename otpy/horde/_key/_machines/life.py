@@ -346,7 +346,6 @@ class SavedLife(Life):
         return self.alarm.at if self.attempt is None else self.attempt.due
 
     def set_alarm(self, at: float | None) -> None:
-        """Replace the alarm."""
         if self.counts_changes:
             self.alarm = Alarm(at)
             self.attempt = None

@@ -45,7 +45,6 @@ Identities = dict[bytes, None]
 
 
 def shard_of(identity: bytes) -> int:
-    """Return the shard of a key."""
     return crc32(identity) % SHARDS
 
 
