@@ -12,8 +12,9 @@ import threading
 import pytest
 
 from otpy.testing import eventually
+from otpy.tools.run._stack_reader import QUIET_TIME, StackReader
 from otpy.tools.run.guardian import FAULTS, FORWARDED, StopRequests
-from otpy.tools.run.stacks import QUIET_TIME, places, read_stacks
+from otpy.tools.run.stacks import places
 from tests.tools.running import UNSHARE
 
 UP = " runs shop:"  # the line of the log when a tree is up
@@ -180,12 +181,14 @@ Current thread 0x03 (most recent call first):
     assert places(stacks) == "/app/shop.py, line 12, in handle_info"
 
 
-def test_the_stacks_of_a_program_that_gets_the_processor_late_are_awaited():
+def test_the_stacks_of_a_program_that_gets_the_processor_late_are_awaited(monkeypatch):
     read, write = os.pipe()
     late = threading.Timer(1.5 * QUIET_TIME, os.write, (write, b"stacks"))
-    with open(read), open(write, "w"):
-        late.start()
-        found = read_stacks(read)
+    with open(read), open(write, "w"), monkeypatch.context() as patch:
+        patch.setattr(os, "kill", lambda *_: late.start())
+        reader = StackReader(None, read)
+        reader.ask()
+        found = reader.answer()
         late.join()
     assert found == "stacks"
 

@@ -80,7 +80,7 @@ def test_run_13_the_status_names_all_that_the_node_leads(node):
 
 
 def test_run_15_a_program_lives_while_its_node_is_yet_to_start():
-    assert Health(Pipe(watchdog=None), 1, silence=0.0).why_dead() == ""
+    assert Health(Pipe(watchdog=None), 1, silence=0.0).alive() == ""
 
 
 def test_run_13_and_15_a_scheduler_that_hangs_shows_no_sign_of_life(node, held):
@@ -92,13 +92,14 @@ def test_run_13_and_15_a_scheduler_that_hangs_shows_no_sign_of_life(node, held):
     try:
         eventually(pipe.signs)
         held()
-        eventually(state.why_dead)
+        eventually(state.alive)
         with pytest.raises(urllib.error.HTTPError, match="503") as refused:
             urllib.request.urlopen(page, timeout=5)
         assert b"the scheduler has not answered" in refused.value.read()
         failed = time.monotonic()
         eventually(lambda: time.monotonic() > failed + 10 * pipe.watchdog)
         assert not [at for at in pipe.signs() if at > failed]
+        assert [what for what, _ in eventually(lambda: pipe.reports)] == ["stuck"]
     finally:
         server.shutdown()
         server.server_close()

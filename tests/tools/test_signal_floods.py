@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from otpy._system.kernel import kernel_file
+from otpy._system.signal_states import is_suspended
 from otpy.testing import eventually
 
 pytestmark = pytest.mark.linux
@@ -41,7 +41,7 @@ flooded = [Flooded]
 def suspended(pid):
     os.kill(pid, signal.SIGSTOP)
     try:
-        eventually(lambda: "\nState:\tT" in kernel_file(f"/proc/{pid}/status"))
+        eventually(lambda: is_suspended(pid))
         yield
     finally:
         os.kill(pid, signal.SIGCONT)

@@ -5,17 +5,18 @@ import signal
 import sys
 from contextlib import suppress
 
-from otpy.tools.run.pipe import EVERY_THREAD
-
 
 def show_stack_at_fatal_signal(all_threads: bool) -> None:
-    """Enable ``faulthandler``, unless stderr is closed or the program handles faults itself."""
+    """Enable ``faulthandler``, unless stderr is closed or the program handles faults itself.
+
+    A dump of all threads stops after the newest 100, and so might omit the failing thread.
+    """
     if sys.__stderr__ is None or faulthandler.is_enabled():
         return
     if _has_handler(signal.SIGSEGV) or callable(signal.getsignal(signal.SIGABRT)):
         return
     with suppress(OSError, ValueError):  # raised if the program has closed stderr
-        faulthandler.enable(sys.__stderr__, all_threads=all_threads, **EVERY_THREAD)
+        faulthandler.enable(sys.__stderr__, all_threads=all_threads)
 
 
 def _has_handler(number: int) -> bool:

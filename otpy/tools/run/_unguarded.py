@@ -9,7 +9,7 @@ import signal
 import socket
 import threading
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from math import inf
 from types import FrameType
 from typing import NoReturn
@@ -36,6 +36,8 @@ POLL_INTERVAL = 0.25  # seconds between two checks of the deadline
 
 class Unguarded(Pipe):
     """Takes the reports that a guardian would get."""
+
+    has_guardian = False
 
     def __init__(self, command: str = "otpy run") -> None:
         self._notifier = Notifier(os.environ)
@@ -88,6 +90,9 @@ class Unguarded(Pipe):
                 self._budget = value
             case "stops", float() | int():
                 self._allow(value)
+            case "stuck", str():  # nobody could say it later, when the watchdog fires
+                with suppress(OSError, ValueError):  # stderr is broken or closed
+                    print_to_stderr(f"{self.command}: {value}")
             case "ends", int():
                 self._code = value
                 if value == ORPHANED:  # Python may wait for the orphan's thread

@@ -6,7 +6,7 @@ user code, so it always can:
 - It ends the program at a second signal other than SIGTERM, at SIGQUIT, and when a stop is late.
 - With ``--nodes N`` it runs N programs, and starts one that dies again.
 - It passes on what the programs report to systemd, which listens to the first process only.
-- At SIGABRT, which systemd's watchdog sends, it logs where the programs' threads are.
+- When systemd's watchdog fires, it names the code that hangs; see ``_hangs.py``.
 - As the process with id 1 it collects the orphaned processes of the container.
 
 Ctrl-C and systemd send a signal to the guardian and to each program, ``kill`` to one of them only.
@@ -24,14 +24,16 @@ import select
 import signal
 import socket
 import sys
-import time
 from contextlib import suppress
 from types import FrameType
 from typing import Any
 
 from otpy._system import clocks
 from otpy._system.journal import ERROR, INFO, is_journal, print_to_stderr
+from otpy._system.signal_states import is_suspended
 from otpy._system.terminal import discard_failing_output
+from otpy.tools.run._hangs import Countdown, Hang
+from otpy.tools.run._stack_reader import StackReader
 from otpy.tools.run.pipe import (
     END_GRACE,
     ENDED,
@@ -40,13 +42,12 @@ from otpy.tools.run.pipe import (
     NOT_STARTED,
     ORPHANED,
     ORPHANED_EXIT_TIME,
-    STACKS,
     STOPS,
     Pipe,
     StopRequests,
     ignore,
 )
-from otpy.tools.run.stacks import NO_PLACE, places, read_stacks
+from otpy.tools.run.stacks import places
 from otpy.tools.run.systemd import Notifier
 
 # The kernel raises these for a fault of the process itself. A handler would return to the fault.
@@ -57,7 +58,6 @@ FORWARDED = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIG
 JOB_CONTROL = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT)
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
-DUMP_TIME = 0.25  # seconds in which no further signal interrupts a program that dumps its stacks
 MAX_RESTARTS = 3  # restarts of a node that does not recover
 MAX_REPORT_BYTES = 1 << 16  # bytes of one report
 MAX_READS = 1000  # reads of one socket in a row, so that a flood cannot hold up the guardian
@@ -79,7 +79,8 @@ class Member:
         self.pid, self.channel, self.signals = pid, channel, signals
         channel.setblocking(False)
         signals.setblocking(False)
-        self.stacks = stacks
+        self.stacks = StackReader(pid, stacks)
+        self.hang = Hang(pid, self.stacks)
         self.due = None
         self.heard = StopRequests()  # signals that reached it, by its own account
         self.stops_on_hangup = False
@@ -96,15 +97,10 @@ class Member:
         self.verdict, self.deadline = verdict, float("inf")
         os.kill(self.pid, signal.SIGKILL)
 
-    def places(self) -> str:
-        """Ask the program for its stacks, and return where user code runs, if anywhere."""
-        os.kill(self.pid, STACKS)
-        return places(read_stacks(self.stacks))
-
     def close(self) -> None:
-        self.channel.close()
-        self.signals.close()
-        os.close(self.stacks)
+        """Close the connections to its process."""
+        for connection in (self.channel, self.signals, self.stacks):
+            connection.close()
 
 
 def _receive(sock: socket.socket) -> list[bytes]:
@@ -138,6 +134,7 @@ class Guardian:
         self.result: int | None = None  # with --once, the code of the command that has finished
         self.members = [Member(1)]
         self.notifier = Notifier(os.environ)
+        self.countdown = Countdown(self.notifier.watchdog)
         self.has_watchdog_fired = False
         self.agreed: dict[str, set[int]] = {}  # the nodes that have reported a state to systemd
         self.asked = StopRequests()  # signals that reached the guardian
@@ -169,9 +166,6 @@ class Guardian:
     def _say(self, text: str, level: int = ERROR) -> None:
         print_to_stderr(f"{self.command}: {text}", level)
 
-    def _running(self) -> list[Member]:
-        return [member for member in self.members if member.pid]
-
     def run(self) -> Pipe | int:
         """Return the exit code when all programs have ended.
 
@@ -183,12 +177,14 @@ class Guardian:
                     pipe = self._start(member)
                     if pipe is not None:
                         return pipe
-            running = self._running()
+            running = [member for member in self.members if member.pid]
             if not running and all(member.due is None for member in self.members):
                 return self._finish()
             self._wait(running)
             for member in running:
                 self._read_reports(member)
+                member.stacks.read()
+            self._examine_silent(running)
             self._take_signals()
             self._collect()
             self._decide()
@@ -216,8 +212,9 @@ class Guardian:
             member.begin(pid, outer, signals, read)
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
             return None
-        for other in self._running():
-            other.close()
+        for other in self.members:
+            if other.pid:
+                other.close()
         for end in (outer, signals, self.inbox, self.outbox):
             end.close()
         os.close(read)
@@ -227,12 +224,13 @@ class Guardian:
         return pipe
 
     def _wait(self, running: list[Member]) -> None:
-        """Wait for a signal, a report, or the time of the next step."""
+        """Wait for a signal, a report, stacks, or the time of the next step."""
         dues = [member.due for member in self.members if member.due is not None]
-        due = min([*dues, *(member.deadline for member in running)])
+        due = min([*dues, *(member.deadline for member in running), self.countdown.due])
         left = None if due == float("inf") else max(0.0, due - clocks.monotonic())
         channels = [one.fileno() for member in running for one in (member.channel, member.signals)]
-        select.select([self.inbox.fileno(), *channels], [], [], left)
+        stacks = [member.stacks.fileno() for member in running if member.stacks.is_open]
+        select.select([self.inbox.fileno(), *channels, *stacks], [], [], left)
 
     # Reports and signals.
 
@@ -260,6 +258,8 @@ class Guardian:
                 case "nodes":  # are wanted, of which it is the first
                     known = len(self.members)
                     self.members += map(Member, range(known + 1, int(value) + 1))
+                case "stuck":  # there, and therefore gives no sign of life
+                    member.hang.cause = value
                 case "notify":
                     self._notify(member, value.splitlines())
         for number in numbers:
@@ -284,11 +284,15 @@ class Guardian:
             else:
                 if state == "READY=1":
                     member.up = clocks.monotonic()
+                elif state == "WATCHDOG=1":
+                    member.hang.forget()
                 agreed = self.agreed.setdefault(state, set())
                 agreed.add(member.number)
                 if agreed >= {one.number for one in self.members if one.pid or one.due == 0.0}:
                     agreed.clear()
                     outgoing.append(state)
+        for state in outgoing:
+            self.countdown.note(state)
         if outgoing:
             self.notifier.send(*outgoing)
 
@@ -318,34 +322,49 @@ class Guardian:
                 self._end_all(number)
             elif number == signal.SIGABRT:
                 self._abort()
-            elif number not in (signal.SIGCHLD, STACKS):
-                for member in self._running():
-                    os.kill(member.pid, number)
+            elif number != signal.SIGCHLD:
+                for member in self.members:
+                    if member.pid:
+                        os.kill(member.pid, number)
 
     def _relay(self, number: int) -> None:
-        for member in self._running():
-            with suppress(OSError):  # it has just ended, or is frozen and has a backlog
-                member.channel.send(bytes([number]))
+        for member in self.members:
+            if member.pid:
+                with suppress(OSError):  # it has just ended, or is frozen and has a backlog
+                    member.channel.send(bytes([number]))
+
+    # systemd's watchdog.
+
+    def _examine_silent(self, running: list[Member]) -> None:
+        """Examine the programs that give no sign of life, if the watchdog is about to fire."""
+        if self.countdown.expires():
+            for member in running:
+                if member.number not in self.agreed.get("WATCHDOG=1", ()):
+                    member.hang.examine()
 
     def _abort(self) -> None:
-        """Log where the programs hang, and pass SIGABRT on to them.
-
-        Unless a unit has ``KillMode=mixed``, systemd also signals the programs directly. They then
-        give no answer, but write their stacks to stderr themselves.
-        """
-        if self.notifier.watchdog is not None:
+        """Say where the programs hang, and pass SIGABRT on to them."""
+        running = [member for member in self.members if member.pid]
+        if silent := [member for member in running if member.hang.is_examined]:
             self.has_watchdog_fired = True  # systemd now waits for the end of the whole service
             for member in self.members:
                 member.due = None
-        time.sleep(DUMP_TIME)
-        is_service = self.notifier.watchdog is not None or is_journal(sys.stderr)
-        for member in self._running():
-            if is_service and (where := member.places()):
-                who = self.subject if len(self.members) == 1 else f"node {member.number}"
-                with suppress(OSError):  # a broken log must not keep the signal from the programs
-                    self._say(f"SIGABRT for {who}: {where}")
+            self._say_findings("SIGABRT from the watchdog: {} hangs", silent)
+        elif self.notifier.watchdog is not None or is_journal(sys.stderr):
+            for member in running:
+                member.hang.examine()
+            self._say_findings("SIGABRT for {}", running)
+        for member in running:
+            member.hang.forget()
             os.kill(member.pid, signal.SIGABRT)
-            os.kill(member.pid, signal.SIGCONT)  # a suspended program would not die
+            if is_suspended(member.pid):
+                os.kill(member.pid, signal.SIGCONT)
+
+    def _say_findings(self, heading: str, members: list[Member]) -> None:
+        for member in members:
+            who = self.subject if len(self.members) == 1 else f"node {member.number}"
+            with suppress(OSError):  # a broken log must not keep the signal from the programs
+                self._say(f"{heading.format(who)}: {member.hang.finding()}")
 
     # Ends.
 
@@ -397,7 +416,7 @@ class Guardian:
 
     def _decide(self) -> None:
         """Stop the programs, or end those that should have ended."""
-        running = self._running()
+        running = [member for member in self.members if member.pid]
         asked = max([self.asked.count, *(one.heard.count - one.passed for one in running)])
         if asked > 1:
             self._end_all(self.last)
@@ -411,7 +430,8 @@ class Guardian:
             if member.reported_code in (LATE, ORPHANED):  # its last line has named the cause
                 member.end(member.reported_code)
             else:
-                where = member.places() or NO_PLACE
+                member.stacks.ask()
+                where = places(member.stacks.answer())
                 member.end(LATE)
                 member.last = (
                     f"killed after {member.budget:g} s, because it did not answer: {where}"

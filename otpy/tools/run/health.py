@@ -12,13 +12,16 @@ import time
 from collections.abc import Callable
 
 from otpy._inspection.overview import leads
+from otpy._runtime._watch.interrupt import frames_of
 from otpy._runtime.node import Node
 from otpy._runtime.problems import duration_text
 from otpy._system import clocks
 from otpy.terms.secrets import redacted
 from otpy.tools.look.text import clean
+from otpy.tools.run.log_formats import escaped
 from otpy.tools.run.pipe import Pipe
 from otpy.tools.run.probe_port import MAX_CONNECTIONS, TEXT, Answer, ProbeServer
+from otpy.tools.run.stacks import place_of_thread
 
 LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
 PROBE_INTERVAL = 1.0  # seconds between two questions to the scheduler
@@ -66,7 +69,7 @@ class Health:
         self.reason = reason
         self.pipe.notify("STOPPING=1", f"STATUS={reason}")
 
-    def why_dead(self) -> str:
+    def alive(self) -> str:
         """Return why the program must be started again; nothing if it lives."""
         silent = clocks.monotonic() - self._answered
         return f"the scheduler has not answered for {silent:.0f} s" if silent > self.silence else ""
@@ -107,15 +110,17 @@ class Health:
         every = self.pipe.watchdog  # seconds between two signs of life for systemd
         due = clocks.monotonic() if every is not None else float("inf")
         reported = ""
+        misses = 0  # checks in a row that have found the scheduler silent
         while node.state == "running":
             node.kernel.post(None, self._answer)
             time.sleep(max(0.0, min(self.interval, due - clocks.monotonic())))
             if every is not None and due <= clocks.monotonic():
-                if self.why_dead():
-                    pause = min(every, self.interval) / RETRIES
-                else:
-                    pause = every
+                misses = misses + 1 if self.alive() else 0
+                if misses == 0:
                     self.pipe.notify("WATCHDOG=1")
+                elif misses == 2:  # the first may follow a pause of the whole program
+                    self.pipe.report("stuck", _stuck_text(node))
+                pause = min(every, self.interval) / RETRIES if misses else every
                 due = clocks.monotonic() + pause
             if self.pipe.service and self.started and not self.reason:
                 status = self._status()
@@ -127,10 +132,19 @@ class Health:
         self._answered = clocks.monotonic()
 
 
+def _stuck_text(node: Node) -> str:
+    """Return where the node's kernel scheduler is stuck."""
+    frames = [
+        (frame.f_code.co_filename, str(frame.f_lineno), frame.f_code.co_name)
+        for frame in frames_of(node.kernel.thread)
+    ]
+    return escaped(f"the scheduler is stuck: {place_of_thread(frames)}")
+
+
 def serve(address: tuple[str, int], health: Health) -> ProbeServer:
     """Answer the probes and ``/metrics``: 200, or 503 with the reason. Raises ``OSError``."""
     probes: dict[str, Callable[[], str]] = {
-        "/livez": health.why_dead,
+        "/livez": health.alive,
         "/readyz": health.unready,
         "/startupz": lambda: "" if health.started else health.reason,
         "/problemz": health.problems,

@@ -5,7 +5,6 @@ import os
 import select
 import signal
 import socket
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -14,7 +13,7 @@ from typing import Any
 
 from otpy._system.forks import CAN_FORK
 from otpy._system.kernel import signal_at_end_of_parent
-from otpy._system.signals import existing
+from otpy._system.signals import existing, spare_signals
 from otpy.tools.run.systemd import Notifier
 
 ENDED, MISUSED, NOT_STARTED, LATE, ORPHANED = 1, 2, 3, 4, 5  # exit codes; 0 is a graceful end
@@ -23,8 +22,8 @@ REPORTED = (*STOPS, *existing("SIGQUIT", "SIGUSR1"))  # signals that the program
 # On this signal the program writes the stacks of its threads to a pipe of the guardian. C code does
 # that, even while the interpreter is locked. macOS has no real-time signals.
 STACKS = existing("SIGRTMAX", "SIGXCPU", "SIGABRT")[0]
-# Before Python 3.15, a dump of the stacks has only the newest 100 threads.
-EVERY_THREAD: dict[str, Any] = {"max_threads": 10_000} if sys.version_info >= (3, 15) else {}
+# On this one it writes only the stack of the thread that gets the signal.
+THREAD_STACK = spare_signals()[0] if existing("SIGRTMIN") else None
 # Seconds between checks for the guardian, where the kernel does not report its end.
 POLL_INTERVAL = 1.0
 ORPHANED_EXIT_TIME = 3.0  # seconds for the exit functions of a program that has an orphan
@@ -61,6 +60,8 @@ class Pipe:
     Reports go to ``channel``, and Python writes the number of each signal to ``wakeup``.
     """
 
+    has_guardian = True
+
     def __init__(
         self,
         channel: socket.socket,
@@ -91,7 +92,9 @@ class Pipe:
         if faulthandler.is_enabled():  # PYTHONFAULTHANDLER: the guardian has replaced a handler
             faulthandler.disable()
             faulthandler.enable()
-        faulthandler.register(STACKS, file=stacks, all_threads=True, **EVERY_THREAD)
+        faulthandler.register(STACKS, file=stacks, all_threads=True)
+        if THREAD_STACK is not None:
+            faulthandler.register(THREAD_STACK, file=stacks, all_threads=False)
         _end_with(guardian)
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:

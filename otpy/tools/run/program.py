@@ -111,8 +111,9 @@ class Program(Host):
 
     def _run(self, tree: Any) -> int:
         options = self.options
-        # The SIGABRT of systemd's watchdog may reach another thread than the one that hangs.
-        show_stack_at_fatal_signal(all_threads=self.pipe.watchdog is not None)
+        # The watchdog's SIGABRT does not reach the thread that hangs, which a guardian would name.
+        is_watched_alone = self.pipe.watchdog is not None and not self.pipe.has_guardian
+        show_stack_at_fatal_signal(all_threads=is_watched_alone)
         self.logging.begin(options.log_format, level_of(options))
         self._listen()
         self.pipe.report("handles", options.drain + options.shutdown)

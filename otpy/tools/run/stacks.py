@@ -5,7 +5,7 @@ The guardian imports this file. It repeats some paths of ``runtime``, so that it
 
 import os
 import re
-import select
+from collections import Counter
 from collections.abc import Sequence
 
 FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
@@ -15,33 +15,54 @@ OTPY = os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep
 OWN = (f"{os.sep}zmq{os.sep}", f"{os.sep}pykka{os.sep}")  # packages in which otpy itself waits
 SHOWN_PLACES = 5  # places that are named
 NO_PLACE = "it runs no code of yours"
-STACKS_TIMEOUT = 3.0  # seconds in which a program on a busy machine begins to write its stacks
-QUIET_TIME = 0.25  # seconds without output after which the stacks of a program are complete
+# The modules in which a thread waits without the interpreter's lock.
+WAITING = tuple(
+    f"{LIBRARY}{name}.py"
+    for name in ("threading", "queue", "selectors", "socket", "ssl", "subprocess")
+)
 
 Frame = tuple[str, str, str]  # file, line and function; a stack has its innermost frame first
 
 
-def read_stacks(pipe: int) -> str:
-    """Return the stacks that a program is about to write to a pipe."""
-    found, timeout = b"", STACKS_TIMEOUT
-    while select.select([pipe], [], [], timeout)[0] and (part := os.read(pipe, 1 << 16)):
-        found += part
-        timeout = QUIET_TIME
-    return found.decode(errors="replace")
-
-
 def places(stacks: str) -> str:
     """Return where user code runs or blocks: ``/app/worker.py, line 12, in handle_info``."""
-    threads = map(FRAME.findall, stacks.split("\n\n"))
-    found = dict.fromkeys(filter(None, map(_user_place, threads)))
-    return "; ".join([*found][:SHOWN_PLACES])
+    found = [place for frames in _threads(stacks) if (place := _user_place(frames))]
+    return "; ".join(found[:SHOWN_PLACES]) or NO_PLACE
+
+
+def suspects(stacks: str) -> list[str]:
+    """Return each place at which user code may hang, the likeliest first.
+
+    The stacks do not show which thread holds the interpreter's lock. It is hardly one that waits in
+    the standard library, or one of many at the same place.
+    """
+    found = Counter(
+        (frames[0][0].startswith(WAITING), place)
+        for frames in _threads(stacks)
+        if (place := _user_place(frames))
+    )
+    ranked = sorted(found, key=lambda one: (one[0], found[one]))
+    return list(dict.fromkeys(place for _, place in ranked))
+
+
+def place_of_thread(frames: Sequence[Frame]) -> str:
+    """Return where a thread that is known to hang is: in user code, or else in otpy's."""
+    outside = [frame for frame in frames if not _is_library(frame[0])]
+    users = [frame for frame in outside if not frame[0].startswith(OTPY)]
+    return next(map(_shown, [*users, *outside, *frames]), "its thread has ended")
+
+
+def _threads(stacks: str) -> list[list[Frame]]:
+    return [FRAME.findall(thread) for thread in stacks.split("\n\n")]
 
 
 def _user_place(frames: Sequence[Frame]) -> str | None:
     """Return where a thread is in user code. One that is inside otpy only waits for a message."""
     frame = next((frame for frame in frames if not _is_library(frame[0])), None)
-    if frame is None or frame[0].startswith(OTPY):
-        return None
+    return None if frame is None or frame[0].startswith(OTPY) else _shown(frame)
+
+
+def _shown(frame: Frame) -> str:
     file, line, function = frame
     return f"{file}, line {line}, in {function}"
 

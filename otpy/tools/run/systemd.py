@@ -15,7 +15,7 @@ class Notifier:
         owner = environment.pop("WATCHDOG_PID", str(os.getpid()))
         self._address = address
         self.listens = address is not None
-        self.watchdog: float | None = None  # half of the unit's ``WatchdogSec``, in seconds
+        self.watchdog: float | None = None  # seconds between two signs of life
         if period is not None and period.isdecimal() and owner == str(os.getpid()):
             self.watchdog = int(period) / 1e6 / 2
 

@@ -206,7 +206,7 @@ def test_the_watchdog_names_the_code_that_hangs_and_restarts_the_service(host, s
     second.do("start")
     host.run(f"curl -s -m 1 http://{first.address}/hang", code=None)
     second.logs("bills")
-    assert "worker.py" in first.logs("in hang")[0]
+    assert "worker.py" in first.logs("in hang", options=WARNINGS)[0]
     first.becomes("NRestarts", "1").becomes("ActiveState", "active")
 
 
