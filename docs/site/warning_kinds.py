@@ -177,18 +177,6 @@ WARNINGS: dict[str, Kind] = {
             "can silence the warning."
         ),
     ),
-    "repeatable_token": Kind(
-        loggers=("otpy.election",),
-        quote="after a failover of PostgreSQL, a token may be given again",
-        cause=(
-            "The database hides PostgreSQL's timeline, as Aurora does. After a failover of the "
-            "database, a new leader may therefore get a token that an earlier leader had."
-        ),
-        remedy=(
-            "If your service allows it, let the role call `pg_walfile_name` and "
-            "`pg_current_wal_lsn`. Otherwise do not rely on tokens being unique across a failover."
-        ),
-    ),
     "unsafe_election_database": Kind(
         loggers=("otpy.election",),
         quote="an election may have two leaders, because of",

@@ -6,7 +6,8 @@ These rules make it safe:
 - Only the server's clock judges whether a row has expired.
 - A new token is drawn from a sequence under the row's lock, so tokens grow.
 - A token begins with the server's timeline. A standby that takes over may have missed the last
-  numbers of the sequence and give them again, but on a new timeline.
+  numbers of the sequence and give them again, but on a new timeline. If the server hides its
+  timeline, a token is at least its time in microseconds, as in MySQL.
 - Take-overs and renewals are on the server's disk before they are answered, whatever
   ``synchronous_commit`` is: a row that a crash sets back would let two lead.
 - Before a term begins, its candidate ends the fenced transactions of earlier ones (``_fence``).
@@ -26,9 +27,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
-from otpy._runtime._current import current
-from otpy._runtime._mistakes import warn_once
-from otpy._runtime.logger import logger
 from otpy._stores.address import Url, plain_url, url_key
 from otpy._stores.api_roles import close_tables, owners_script
 from otpy._stores.creation import NAMED, check_not_hidden, create_in_postgres, ensure_table
@@ -79,7 +77,6 @@ if TYPE_CHECKING:
 
 Rows = list[list[Any]]
 
-LOG = logger("otpy.election")
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 LONGEST_SCHEMA = 63  # bytes; the server cuts a longer name
@@ -141,9 +138,13 @@ PLACE: Final = """current_database()::text, (
     WHERE pg_class.oid = 'otpy_elections'::regclass
 ), 'otpy_elections'::regclass::oid"""
 TIMELINE: Final = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint"
+CLOCK: Final = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint"
+# No timeline exceeds a token from the clock, so such a row goes on by the clock on any server.
+BY_TIMELINE: Final = f"""({TIMELINE} << 40) + nextval('otpy_election_tokens'),
+CASE WHEN token > (1::bigint << 50) THEN {CLOCK} END"""
 
 
-def _take(timeline: LiteralString) -> LiteralString:
+def _take(least_tokens: LiteralString) -> LiteralString:
     # An upgrade of the server may set the timeline back; the token in the row then goes on.
     # Neither statement waits for a transaction that has locked or updated the row.
     return f"""
@@ -151,7 +152,7 @@ INSERT INTO otpy_elections SELECT %(name)s, '', 0, 'epoch'
 WHERE NOT EXISTS (SELECT FROM otpy_elections WHERE name = %(name)s) ON CONFLICT DO NOTHING;
 UPDATE otpy_elections SET
     candidate = %(candidate)s,
-    token = greatest(token + 1, ({timeline} << 40) + nextval('otpy_election_tokens')),
+    token = greatest(token + 1, {least_tokens}),
     until = clock_timestamp() + %(ttl)s * interval '1 second'
 WHERE name = (
     SELECT name FROM otpy_elections
@@ -162,8 +163,8 @@ RETURNING token, {PLACE};
 {HOLDER}"""
 
 
-TAKE: Final = _take(TIMELINE)
-TAKE_WITHOUT_TIMELINE: Final = _take("0::bigint")
+TAKE: Final = _take(BY_TIMELINE)
+TAKE_WITHOUT_TIMELINE: Final = _take(CLOCK)
 # The answer has only the positions of the failures, because it must be short. The server sends it
 # before it commits, so a long one would keep the rows locked while a frozen client does not read.
 RENEW: Final = """
@@ -228,9 +229,9 @@ class Postgres(StoreElection, WithLock):
     connect as roles that have their own schemas, give them all the same ``schema``.
 
     **Lost data.** After a restore, a deleted row or a failover to an asynchronous replica, two
-    processes may lead for up to a ``ttl``. Fencing tokens keep growing through a failover. The
-    exception is a service that hides PostgreSQL's timeline, such as Aurora, where a token may be
-    repeated; otpy warns you of that.
+    processes may lead for up to a ``ttl``. Fencing tokens keep growing through a failover. On a
+    service that hides PostgreSQL's timeline, such as Aurora, they rely on the servers' clocks for
+    that.
 
     After a restore they may go back, so reset the highest token that you have recorded, if you
     check tokens yourself.
@@ -533,8 +534,6 @@ class PostgresStore(TableStore["Database"]):
         if sqlstate(error) == NO_TABLE:
             self.table.create(until)
         elif is_lasting(error) and self.take is TAKE and not self._has_timeline(until):
-            text = f"{error}: after a failover of PostgreSQL, a token may be given again"
-            warn_once(current().node, "repeatable_token", text, LOG)
             self.take = TAKE_WITHOUT_TIMELINE
         elif sqlstate(error) == NO_RIGHT:
             raise StoreRefused(f"{error}. {self.table.advice(RIGHTS)}") from None

@@ -170,7 +170,7 @@ def test_pgsql_05_an_upgrade_that_begins_with_the_first_timeline_again_does_not_
     assert one.acquire(None, 5.0).token > before
 
 
-def test_pgsql_05_a_server_that_hides_its_timeline_elects_with_a_warning(server, name, caplog):
+def test_pgsql_05_a_server_that_hides_its_timeline_repeats_no_token(server, name):
     server.sql("DROP TABLE IF EXISTS otpy_elections; DROP SEQUENCE IF EXISTS otpy_election_tokens")
     server.sql(SCHEMA)
     server.sql("CREATE ROLE guest LOGIN")
@@ -179,13 +179,23 @@ def test_pgsql_05_a_server_that_hides_its_timeline_elects_with_a_warning(server,
     one, two = stores(election, "one", "two")
     held = one.acquire(None, 5.0)
     assert held.token > 2**40, "an ordinary role may read the timeline"
+
+    def take_and_lose(store):
+        """Return the token of a term that a failover has lost."""
+        token = store.acquire(None, 5.0).token
+        server.sql("UPDATE otpy_elections SET token = token - 1, until = 'epoch'")
+        server.sql("ALTER SEQUENCE otpy_election_tokens RESTART")
+        return token
+
     server.sql("REVOKE EXECUTE ON FUNCTION pg_walfile_name FROM public")
     try:
         one.release(held.session, 5.0)
-        assert two.acquire(None, 5.0).token > held.token
+        hidden = take_and_lose(two)
+        assert held.token < hidden < two.acquire(None, 5.0).token
     finally:
         server.sql("GRANT EXECUTE ON FUNCTION pg_walfile_name TO public")
-    assert "a token may be given again" in caplog.text
+    server.sql("UPDATE otpy_elections SET until = 'epoch'")
+    assert take_and_lose(one) < one.acquire(None, 5.0).token  # on a server that shows it
 
 
 @pytest.fixture
