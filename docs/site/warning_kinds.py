@@ -200,18 +200,6 @@ WARNINGS: dict[str, Kind] = {
         ),
     ),
     # Cron.
-    "unknown_cron_job": Kind(
-        loggers=("otpy.cron",),
-        quote="waits, because no running node has its job",
-        cause=(
-            "`cron.add` has stored an entry whose job no running node has declared, so the entry "
-            "does not run yet."
-        ),
-        remedy=(
-            'Check the job\'s name, and declare it in the option "jobs" of `Cron`. To delete the '
-            "entry, call `cron.remove`."
-        ),
-    ),
     "unsafe_cron_database": Kind(
         loggers=("otpy.cron",),
         quote="cron may repeat or lose slots, because of",

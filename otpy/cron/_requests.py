@@ -10,9 +10,7 @@ from typing import Any, Protocol
 
 from otpy import gen_server, process
 from otpy._runtime._current import current
-from otpy._runtime._mistakes import warning_named
 from otpy._runtime.delivery import may_await
-from otpy._runtime.logger import logger
 from otpy._runtime.process_state import Call, From
 from otpy.cron import _overview as overview
 from otpy.cron._claims import Due
@@ -31,7 +29,6 @@ from otpy.terms.errors import BadArgument, OtpyError, ReceiveTimeout, StoreError
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
-LOG = logger("otpy.cron")
 MAX_ROWS = 1_000_000  # rows of one request
 MAX_FOUND = 1000  # entries of one request
 
@@ -59,7 +56,6 @@ class Requests:
         self.ledger = connection.ledger
         self.crontab = crontab
         self.roster = Roster("", {}, [])  # only reads
-        self._warned: set[str] = set()  # the jobs that no node had when an entry was added
         self._failure: StoreError | None = None  # a failure during the present request's wait
         self._handlers: dict[str, Callable[..., Any]] = {
             "add": self.add,
@@ -345,24 +341,15 @@ class Requests:
         """Store entries in one transaction: the name, the job's name and the definition of each."""
         read = {name: (name, job, Definition.read(text)) for name, job, text in entries}
 
-        def add(turn: Turn) -> set[str]:
+        def add(turn: Turn) -> None:
             if turn.number("nodes") != self.roster.version:
                 self.roster.read(turn)
                 self.roster.version = turn.number("nodes")
             if taken := self.roster.in_crontabs(read):
                 raise BadArgument(f"entry {taken[0]!r}: a crontab has that name; choose another")
             StoredTable(turn).add([*read.values()])
-            return self.roster.known_jobs()
 
-        declared = self.change(add)
-        for name, job, _ in entries:
-            if self.roster.nodes and job not in declared and job not in self._warned:
-                self._warned.add(job)
-                LOG.warning(
-                    "cron.add: %s",
-                    no_such_job(name, job, declared),
-                    extra=warning_named("unknown_cron_job"),
-                )
+        self.change(add)
 
     def remove(self, name: Any) -> bool:
         """Remove a stored entry; return whether there was one."""

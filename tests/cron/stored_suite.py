@@ -134,15 +134,14 @@ def test_an_entry_whose_job_no_node_has_is_reported_and_waits(
     start_supervised,
     ledger,
     node,
-    caplog,
 ):
     start(jobs=jobs(), claim_time=0.3)
     past = datetime.now(UTC) - timedelta(minutes=5)
     cron.add("lost", "remindd", at=past)
     cron.add("other", "remind", at=past)
     assert next_run()[0] == "other"
-    assert "no running node has its job 'remindd' (did you mean 'remind'?)" in caplog.text
     (problem,) = eventually(node.problems.current)
+    assert "no running node has its job 'remindd' (did you mean 'remind'?)" in problem["text"]
     assert (problem["kind"], problem["subject"]) == ("cron_job_missing", "remindd")
     assert 'Declare the job in the option "jobs"' in problem["text"]
     assert cron.get("lost").health == "no job"

@@ -9,7 +9,7 @@ from otpy import cron, gen_server, process, sys
 from otpy.cron._client import Clients
 from otpy.cron._stored import StoredTable
 from otpy.terms.errors import BadArgument, CallExit, StoreError
-from tests.cron.virtual import HOUR, Ran, World, at
+from tests.cron.virtual import Ran, World, at
 
 BOTH_KINDS = pytest.mark.parametrize("name", ["fixed", "stored"])
 
@@ -166,13 +166,6 @@ def test_a_silent_ledger_costs_each_caller_one_timeout(world, way, monkeypatch, 
     assert max(waited) < 5.5
     world.let_pass(6.0)
     assert [one.name for one in world.ask("find")] == ["stored"]
-
-
-def test_a_mistyped_job_is_warned_of_once(world, ask, caplog):
-    for name, job in (("one", "job"), ("two", "jobs"), ("three", "jobs")):
-        ask("add", name, job, every=HOUR)
-    (warning,) = caplog.messages
-    assert "did you mean 'job'" in warning
 
 
 def test_a_full_ledger_fails_only_the_request_that_needs_room(world, monkeypatch, quiet_log):
