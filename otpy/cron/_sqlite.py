@@ -77,7 +77,7 @@ class SqliteDatabase(SqliteFile, Database):
             self.close()  # so that the next attempt checks again
             raise StoreRefused(
                 f"{self.path} is damaged ({finding}), so cron could repeat or miss a slot. Rebuild "
-                "it with the command .recover of sqlite3. If you restore an older copy instead, "
+                "it with `sqlite3 OLD .dump | sqlite3 NEW`. If you restore an older copy instead, "
                 "slots since then may run again, and newer stored entries are lost"
             )
 

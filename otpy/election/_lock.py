@@ -9,7 +9,7 @@ function also runs under a lock that lasts as long as a connection. The rules:
 - The thread polls. ``CREATE INDEX CONCURRENTLY`` would deadlock with a statement that waits.
 - The server ends a session that is silent for ``SILENCE_LIMIT``. The client never does so earlier.
 - Nothing is set or locked in a pooler's session in such a way that it would outlive the client.
-- If the server has no lock to give although the election works, the function runs without one.
+- If the server has no lock to give although the election works, the start fails.
 """
 
 import socket
@@ -35,13 +35,17 @@ LOG = logger("otpy.election")
 SILENCE_LIMIT = 60  # seconds after which the server takes the lock from a silent node
 POLL_INTERVAL = 0.25  # seconds between two attempts to take the lock, or two pings
 REQUEST_TIMEOUT = 5.0  # seconds for a request, unless giving it up would lose the lock
-# Seconds of failures after which the function runs without the lock. An outage of the whole store
-# ends a term with the default ttl earlier.
+# Seconds of failures after which the start fails. An outage of the whole store ends a term with the
+# default ttl earlier.
 FAILURE_LIMIT = 8.0
+REMEDY = "Let the election's role open one more connection, and take locks in it"
+LOST = (
+    "%s: %s has lost its lock, so until it has it again another node may run it at the same time: %s"
+)
 
 
-class BehindProxy(StoreRefused):
-    """A proxy rules the lock out, although the server itself would grant it."""
+class LockRefused(StoreRefused):
+    """The lock cannot be had, although the election works."""
 
 
 class LockSession(ABC):
@@ -122,7 +126,7 @@ class MustWait:
 
 @dataclass(frozen=True, slots=True)
 class MustNotBegin:
-    """A keeper has found that the election's address rules a lock out."""
+    """A keeper has found that it cannot get the lock."""
 
     cause: str
 
@@ -155,7 +159,7 @@ class LockKeeper:
             self.node.delivery.put_message(self.term.holder.pid, MayBegin(self.term))
             if self.term.has_lock:
                 self._hold()
-        except BehindProxy as error:
+        except LockRefused as error:
             self.node.delivery.put_message(self.term.holder.pid, MustNotBegin(str(error)))
         finally:
             if self._session is not None and self.term.has_lock:
@@ -164,20 +168,19 @@ class LockKeeper:
             self._close()
 
     def _acquire(self) -> None:
-        """Poll until the lock is held, cannot be had, or is not needed any more."""
+        """Poll until the lock is held or not needed any more. Raises ``LockRefused``."""
         give_up_at = clocks.monotonic() + FAILURE_LIMIT
         holder = None
         while self._is_needed():
             try:
                 holder = self._try_lock()
-            except BehindProxy:
+            except LockRefused:
                 raise
             except StoreError as error:
                 cause = f"its lock cannot be taken: {error}"
                 is_lasting = isinstance(error, StoreRefused) or clocks.monotonic() > give_up_at
                 if is_lasting and holder is None and self.term.is_valid():
-                    self._warn("runs without a lock, so after a lost term", error)
-                    return
+                    raise LockRefused(f"{cause}. {REMEDY}") from error
             else:
                 if holder is None:
                     return
@@ -193,7 +196,7 @@ class LockKeeper:
                     self._session.ping(clocks.monotonic() + SILENCE_LIMIT)
                 except StoreError as error:
                     self._close()
-                    self._warn("has lost its lock, so until it has it again", error)
+                    LOG.warning(LOST, self.node.name, self.function, str(error))
             else:
                 with suppress(StoreError):
                     if self._try_lock() is None:
@@ -232,10 +235,6 @@ class LockKeeper:
             self._session.close()
         self._session = None
         self.term.has_lock = False
-
-    def _warn(self, what: str, error: StoreError) -> None:
-        text = "%s: %s %s another node may run it at the same time: %s"
-        LOG.warning(text, self.node.name, self.function, what, str(error))
 
 
 def has_code(term: Term) -> bool:

@@ -16,7 +16,7 @@ from typing import Any, Final, LiteralString
 from otpy._stores.address import Url
 from otpy._stores.mysql_driver import primary_of
 from otpy._stores.postgres_driver import database_of
-from otpy.election._lock import BehindProxy, LockSession, lock_number
+from otpy.election._lock import LockRefused, LockSession, lock_number
 from otpy.terms.errors import StoreError, StoreRefused
 
 # The session, and the schema in which the role finds the election.
@@ -137,7 +137,7 @@ class MySQLLockSession(LockSession):
         named: int = self.connection.thread_id()  # type: ignore[no-untyped-call,unused-ignore]
         # A proxy may answer a plain "SELECT CONNECTION_ID()" by itself.
         if self._ask(f"SELECT {named} = CONNECTION_ID()", until) != [(1,)]:
-            raise BehindProxy(
+            raise LockRefused(
                 "its connection to MySQL leads to a proxy, which might keep its lock for ever; "
                 "give its election the address of the server itself"
             )

@@ -70,9 +70,8 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
       but if the node has lost its term, another node may be faster.
     - Behind a pooler of PostgreSQL, the lock is held by an idle transaction, which takes one of the
       pool's connections. Give the election the database's own URL as ``direct`` to avoid that.
-      Behind a proxy of MySQL that shares sessions, the start fails.
-    - If the database refuses the lock or the connection for it, the node logs a warning and runs
-      the function without the lock.
+    - The start fails if the database refuses the lock or the connection for it, and behind a proxy
+      of MySQL that shares sessions.
 
     Raises ``BadArgument`` for an invalid argument.
     """

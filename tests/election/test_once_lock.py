@@ -159,7 +159,7 @@ def test_a_copy_of_the_socket_as_in_a_forked_child_keeps_no_lock(node, server, c
 
 @only_postgres
 @pytest.mark.parametrize("is_direct", [False, True])
-def test_the_lock_works_through_a_pooler(nodes, migrations, server, chosen, is_direct, caplog):
+def test_the_lock_works_through_a_pooler(nodes, migrations, server, chosen, is_direct):
     first, second = migrations
     with closing(Pooler(server, "transaction")) as pooler:
         pooled = Postgres(chosen.name, pooler.url(), direct=server.url() if is_direct else None)
@@ -176,7 +176,6 @@ def test_the_lock_works_through_a_pooler(nodes, migrations, server, chosen, is_d
             migration.may_end.set()
         until(lambda: first.has_started.is_set() and second.has_started.is_set())
         until(lambda: not server.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
-        assert "without a lock" not in caplog.text
         for setting in ("idle_session_timeout", "idle_in_transaction_session_timeout"):
             assert pooler.sql(f"SHOW {setting}") == [("0",)]
 
@@ -194,15 +193,21 @@ def test_a_session_that_the_greeting_has_not_named_is_refused(
 
 
 @only_postgres
-@pytest.mark.parametrize("limit", [pytest.param(1, marks=LONG), 3])
-def test_a_role_needs_no_more_connections_than_without_the_lock(
-    nodes, migrations, server, limit, caplog
-):
-    role = f"tight{limit}"
-    server.sql(f"CREATE ROLE {role} LOGIN CONNECTION LIMIT {limit}")
-    server.sql(f"CREATE DATABASE {role} OWNER {role}")
-    migrations[0].start(nodes[0], Postgres("migration", server.url(role, role)))
+@LONG
+def test_the_function_does_not_run_if_no_connection_is_left_for_its_lock(node, migrations, server):
+    server.sql("CREATE ROLE single LOGIN CONNECTION LIMIT 1")
+    server.sql("CREATE DATABASE single OWNER single")
+    chosen = Postgres("migration", server.url("single", "single"))
+    process.flag(trap_exit=True)
+    with pytest.raises(StartError, match="too many connections.*open one more connection"):
+        supervisor.start_link([election.once(chosen, migrations[0].plain)])
+    assert not migrations[0].runs
+
+
+@only_postgres
+def test_a_role_needs_no_more_connections_than_without_the_lock(nodes, migrations, server):
+    server.sql("CREATE ROLE tight LOGIN CONNECTION LIMIT 3")
+    server.sql("CREATE DATABASE tight OWNER tight")
+    migrations[0].start(nodes[0], Postgres("migration", server.url("tight", "tight")))
     eventually(lambda: migrations[0].runs)
-    assert ("runs without a lock" in caplog.text) == (limit == 1)
-    if limit == 3:
-        assert server.sql("SELECT 1", user=role, database=role)  # the migration's own connection
+    assert server.sql("SELECT 1", user="tight", database="tight")  # the migration's own connection
