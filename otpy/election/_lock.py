@@ -39,9 +39,7 @@ REQUEST_TIMEOUT = 5.0  # seconds for a request, unless giving it up would lose t
 # default ttl earlier.
 FAILURE_LIMIT = 8.0
 REMEDY = "Let the election's role open one more connection, and take locks in it"
-LOST = (
-    "%s: %s has lost its lock, so until it has it again another node may run it at the same time: %s"
-)
+LOST = "%s: %s has lost its lock, so another node may run it at the same time: %s"
 
 
 class LockRefused(StoreRefused):

@@ -199,7 +199,7 @@ def test_the_function_does_not_run_if_no_connection_is_left_for_its_lock(node, m
     server.sql("CREATE DATABASE single OWNER single")
     chosen = Postgres("migration", server.url("single", "single"))
     process.flag(trap_exit=True)
-    with pytest.raises(StartError, match="too many connections.*open one more connection"):
+    with pytest.raises(StartError, match=r"too many connections.*open one more connection"):
         supervisor.start_link([election.once(chosen, migrations[0].plain)])
     assert not migrations[0].runs
 

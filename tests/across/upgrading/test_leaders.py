@@ -245,6 +245,48 @@ def test_once_needs_its_own_session_of_mariadb(release, database_servers):
     release.runs(program, "has migrated")
 
 
+@step("once-without-lock", error="its lock cannot be taken", warning="runs without a lock")
+def test_once_needs_the_right_to_take_its_lock(release, postgres):
+    role, function = postgres.role(), "FUNCTION pg_try_advisory_lock(bigint)"
+    postgres.sql(f"GRANT CREATE ON SCHEMA public TO {role}")
+    postgres.sql(f"REVOKE EXECUTE ON {function} FROM PUBLIC")
+    program = ONCE.format("pass", f'Postgres("migration", "{postgres.url(role)}")')
+    release.breaks(program, "has migrated")
+    postgres.sql(f"GRANT EXECUTE ON {function} TO {role}")
+    assert "without a lock" not in release.runs(program, "has migrated")
+
+
+STORED_TOKEN = """
+import os, psycopg
+from otpy import Leader, Ok, Postgres, election, process, supervisor
+
+URL, script = os.environ["URL"], process.self_pid()
+
+class Job(Leader, election=Postgres("job", URL), every=60):
+    def init(self, arg):
+        return Ok(None)
+
+    def handle_tick(self, state):
+        process.send(script, election.lease().token)
+
+supervisor.start_link([Job])
+with psycopg.connect(URL) as db:
+    db.execute("SELECT %s::{}", [process.receive(int, timeout=30)])
+"""
+
+
+@step("large-tokens")
+def test_a_token_needs_a_bigint_where_the_timeline_is_hidden(release, postgres):
+    role = postgres.role()
+    postgres.sql(f"GRANT CREATE ON SCHEMA public TO {role}")
+    postgres.sql("REVOKE EXECUTE ON FUNCTION pg_walfile_name FROM PUBLIC")
+    release.variables["URL"] = postgres.url(role)
+    release.breaks(STORED_TOKEN.format("integer"))
+    assert ("integer out of range" in release.output) != release.is_old
+    postgres.sql("UPDATE otpy_elections SET until = 'epoch'")
+    release.runs(STORED_TOKEN.format("bigint"))
+
+
 @step("once-behind-pooler")
 def test_once_holds_a_connection_of_the_pool_for_postgres(release, postgres):
     held = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND datname"
