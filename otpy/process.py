@@ -89,7 +89,7 @@ from otpy._runtime.limits import Overflow, limit_options, limit_own
 from otpy._runtime.mailbox import queue_length, queued
 from otpy._runtime.marks import expects_exit
 from otpy._runtime.names import register, registered, unregister, where, whereis
-from otpy._runtime.offload import await_coroutine, blocking, offload
+from otpy._runtime.offload import Done, await_coroutine, blocking, offload
 from otpy._runtime.process_state import RECEIVE, SLEEP, Alias, Monitor, Process, timed
 from otpy._runtime.reports import initial_call
 from otpy._runtime.resources import controlling_process, disown, own
@@ -136,7 +136,8 @@ def monotonic_time() -> float:
     return current().node.clock.now()
 
 
-def _arm(dest: Pid | str | type, seconds: float, abs: bool, make: Callable[[Ref], Any]) -> Ref:
+def _arm(dest: Pid | str | type, time: Seconds, abs: bool, make: Callable[[Ref], Any]) -> Ref:
+    seconds = in_seconds(time)
     me = current()
     node = me.node
     if abs:
@@ -168,7 +169,6 @@ def send_after(dest: Pid | str | type, message: Any, seconds: Seconds, *, abs: b
     With ``abs=True``, ``seconds`` is a point in time on the clock of ``monotonic_time()``. If that
     time has passed, the message is sent at once. In Elixir, this is ``Process.send_after/3,4``.
     """
-    seconds = in_seconds(seconds)
     return _arm(dest, seconds, abs, lambda _: message)
 
 
@@ -176,7 +176,6 @@ def start_timer(
     dest: Pid | str | type, message: Any, seconds: Seconds, *, abs: bool = False
 ) -> Ref:
     """Do as ``send_after``, but send ``TimerFired(ref, message)``: ``erlang:start_timer/3,4``."""
-    seconds = in_seconds(seconds)
     return _arm(dest, seconds, abs, lambda ref: TimerFired(ref, message))
 
 
@@ -192,12 +191,9 @@ def cancel_timer(ref: Ref, *, async_: bool = False, info: bool = True) -> float 
     checked_ref(ref, "cancel_timer")
     me = current()
     left = me.node.timers.cancel(ref, me.node.clock.now())
-    if not info:
-        return None
-    if not async_:
-        return left
-    me.put(TimerCancelled(ref, left))
-    return None
+    if info and async_:
+        me.put(TimerCancelled(ref, left))
+    return left if info and not async_ else None
 
 
 def read_timer(ref: Ref, *, async_: bool = False) -> float | None:
@@ -260,21 +256,16 @@ def info(pid: Pid, *items: str) -> dict[str, Any] | None:
     proc = me.node.procs.get(checked_pid(pid, "info"))
     if proc is None:
         return None
-    target = proc
 
     def read() -> dict[str, Any] | None:
-        with target.owned:
-            return (
-                dict((item, INFO[item](target)) for item in items or INFO) if target.alive else None
-            )
+        with proc.owned:
+            return dict((item, INFO[item](proc)) for item in items or INFO) if proc.alive else None
 
     elsewhere = THREAD.sched is not proc.sched and me.kind == "thread"
     if isinstance(proc, GreenProcess) and elsewhere and may_wait():
         # Read on its scheduler's thread, after everything that was sent to it before.
-        sched = proc.sched
-
-        def begin(done: Callable[[Callable[[], dict[str, Any] | None]], None]) -> None:
-            sched.post(None, lambda: done(read))
+        def begin(done: Done[dict[str, Any] | None]) -> None:
+            proc.sched.post(None, lambda: done(read))
 
         return offload(me, begin)
     return read()

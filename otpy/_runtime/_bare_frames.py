@@ -45,7 +45,8 @@ def _copied(trace: TracebackType | None) -> TracebackType | None:
         frame, instruction = step.tb_frame, step.tb_lasti
         module = frame.f_globals.get("__name__")
         if type(module) is str and module.startswith("otpy."):
-            frame, instruction = _empty_like(frame, module), NO_INSTRUCTION
+            frame = empty_frame(module, frame.f_code.co_filename, frame.f_code.co_name)
+            instruction = NO_INSTRUCTION
         trace = TracebackType(trace, frame, instruction, step.tb_lineno or 0)
     return trace
 
@@ -54,9 +55,8 @@ def _nothing() -> Iterator[None]:
     yield
 
 
-def _empty_like(frame: FrameType, module: str) -> FrameType:
-    """Return a frame without variables, which has the file and the function's name of another."""
-    real = frame.f_code
-    code = _nothing.__code__.replace(co_filename=real.co_filename, co_name=real.co_name)
+def empty_frame(module: str, file: str, name: str) -> FrameType:
+    """Return a frame without variables. A generator has such a frame before it runs."""
+    code = _nothing.__code__.replace(co_filename=file, co_name=name, co_qualname=name)
     empty: FrameType = FunctionType(code, {"__name__": module})().gi_frame
     return empty

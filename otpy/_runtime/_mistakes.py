@@ -4,7 +4,7 @@ Each one-time warning has a *kind*, which is its stable name. Write the kind as 
 and describe it in ``docs/site/warning_kinds.py``.
 """
 
-from logging import WARNING, LogRecord
+from logging import LogRecord
 from typing import TYPE_CHECKING, Any
 
 from otpy._runtime.logger import Logger, logger
@@ -45,12 +45,7 @@ def may_warn(node: "Node", kind: str, subject: str) -> bool:
 
 
 def warn_once(
-    node: "Node",
-    kind: str,
-    text: str,
-    log: Logger = LOG,
-    subject: str | None = None,
-    level: int = WARNING,
+    node: "Node", kind: str, text: str, log: Logger = LOG, subject: str | None = None
 ) -> None:
     """Log a warning, unless the node has done so before.
 
@@ -65,7 +60,7 @@ def warn_once(
     mine = object()  # a unique marker, so that only one of two concurrent threads warns
     if warned.setdefault(subject, mine) is mine:
         text = text if len(warned) < MAX_WARNINGS else text + LAST_OF_KIND
-        log.log(level, "%s", text, extra=warning_named(kind))
+        log.warning("%s", text, extra=warning_named(kind))
 
 
 def name_hint(node: "Node", name: Any) -> str:

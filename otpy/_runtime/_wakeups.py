@@ -17,6 +17,7 @@ line. The caller has marked the sleeper as woken by then, so nobody would wake i
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial, wraps
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, cast
@@ -61,6 +62,8 @@ def best_lock() -> Callable[[], Any]:
 
 
 if TYPE_CHECKING:
+    from asyncio import Future
+
     WakeupLock = QueueLock  # all kinds have its methods
 else:
     WakeupLock = best_lock()
@@ -83,6 +86,18 @@ class Wakeup:
             self._lock.release()
         except RuntimeError:
             pass  # another thread has woken it already
+
+
+def finish_future(future: "Future[None]") -> None:
+    """End the wait for a future unless it is over, on the thread of its event loop."""
+    if not future.done():
+        future.set_result(None)
+
+
+def finish_from_thread(future: "Future[None]") -> None:
+    """Call ``finish_future`` from any thread."""
+    with suppress(RuntimeError):  # the loop is closed, so no task waits any more
+        future.get_loop().call_soon_threadsafe(finish_future, future)
 
 
 def wakes_after_unlocking[F: Callable[..., Any]](deliver: F) -> F:

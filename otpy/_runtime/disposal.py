@@ -27,22 +27,15 @@ HOLD_LIMIT = 1.0  # seconds for which a destructor may hold up the objects behin
 class Disposal:
     """The objects of one node that wait to be freed."""
 
-    def __init__(
-        self,
-        name: str,
-        simulated: bool,
-        *,
-        idle: float = IDLE_TIMEOUT,
-        hold_limit: float = HOLD_LIMIT,
-    ) -> None:
+    def __init__(self, name: str, simulated: bool) -> None:
         self._name = name
         self._simulated = simulated  # a simulation has one thread, so it frees objects at once
         self._values: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self._ready: deque[Any] = deque()
         self._since: float | None = None  # when the present destructor began, by clocks.monotonic
         self._thread: threading.Thread | None = None  # not one that hangs and was replaced
-        self._idle = idle
-        self._hold_limit = hold_limit
+        self.idle_timeout = IDLE_TIMEOUT
+        self.hold_limit = HOLD_LIMIT
         self._stopped = threading.Event()
 
     def free(self, value: Any) -> None:
@@ -58,14 +51,13 @@ class Disposal:
 
     def _ensure_thread(self) -> None:
         since = self._since
-        if self._thread is None or (
-            since is not None and clocks.monotonic() - since > self._hold_limit
-        ):
+        hangs = since is not None and clocks.monotonic() - since > self.hold_limit
+        if self._thread is None or hangs:
             self._begin()
 
     def leave(self) -> None:
         """End the thread when it has freed what waits, because the node has stopped."""
-        self._idle = 0.0
+        self.idle_timeout = 0.0
         self._stopped.set()
         if self._thread is not None:
             self._values.put(None)  # wakes the thread
@@ -85,7 +77,7 @@ class Disposal:
         self._free_ready()  # what waits behind a destructor that hangs
         while self._thread is me:
             try:
-                values = [self._values.get(timeout=self._idle)]
+                values = [self._values.get(timeout=self.idle_timeout)]
             except queue.Empty:
                 if self._thread is me:
                     self._thread = None

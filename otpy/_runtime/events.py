@@ -8,7 +8,7 @@ that a handler that blocks delays later events only.
 """
 
 import threading
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
@@ -72,7 +72,7 @@ class EventHistory:
     def __init__(self, wall: Callable[[], float]) -> None:
         self._wall = wall
         self._lock = RLock()  # a destructor may emit an event, too
-        self._of: dict[str, deque[KeptEvent | LateEvent]] = {}
+        self._by_name: defaultdict[str, deque[KeptEvent | LateEvent]] = defaultdict(deque)
         self._count = 0
         self._size = 0
         self.number = 0  # the number of the latest event
@@ -93,10 +93,7 @@ class EventHistory:
             self._append(LateEvent(self._wall(), self.number, event, make, parts, LATE_SIZE))
 
     def _append(self, kept: "KeptEvent | LateEvent") -> None:
-        of_one = self._of.get(kept.event)
-        if of_one is None:
-            of_one = self._of[kept.event] = deque()
-        of_one.append(kept)
+        self._by_name[kept.event].append(kept)
         self._count += 1
         self._size += kept.size
         while self._count > MAX_EVENTS or self._size > MAX_KEPT_CHARACTERS:
@@ -106,21 +103,18 @@ class EventHistory:
                 news.set()
 
     def _drop(self) -> None:
-        most = max(self._of.values(), key=len)
+        most = max(self._by_name.values(), key=len)
         oldest = most.popleft()
         self._size -= oldest.size
         self._count -= 1
         if not most:
-            del self._of[oldest.event]
+            del self._by_name[oldest.event]
 
     def after(self, number: int, event: str | None, seconds: float) -> list[KeptEvent]:
         """Do as ``since``, and wait up to ``seconds`` for an event if there is none.
 
         Called by a process with a thread of its own.
         """
-        found = self.since(number, event)
-        if found or not seconds:
-            return found
         news = threading.Event()
         with self._lock:
             self._waiting.append(news)
@@ -138,8 +132,10 @@ class EventHistory:
     def since(self, number: int = 0, event: str | None = None) -> list[KeptEvent]:
         """Return the events after the one with that number, the oldest first."""
         with self._lock:
-            wanted = self._of.values() if event is None else [self._of.get(event, deque())]
-            found = list(kept for of_one in wanted for kept in of_one if kept.number > number)
+            wanted = (
+                self._by_name.values() if event is None else [self._by_name.get(event, deque())]
+            )
+            found = list(kept for queue in wanted for kept in queue if kept.number > number)
         built = [kept.built() if isinstance(kept, LateEvent) else kept for kept in found]
         # Secrets are hidden only now, because most events are never read.
         safe = [kept._replace(data=without_secrets(kept.data)) for kept in built]
@@ -226,8 +222,5 @@ class Events:
                     "telemetry handler %r raised on %r and was detached", handler_id, event
                 )
                 self.detach(handler_id)
-                self._detached(handler_id, event, error)
-
-    def _detached(self, handler_id: str, event: str, error: BaseException) -> None:
-        data = {"id": handler_id, "event": event, "error": error_name(error)}
-        self._emit("handler_detached", data)
+                about = {"id": handler_id, "event": event, "error": error_name(error)}
+                self._emit("handler_detached", about)

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from otpy._runtime._current import THREAD, shares_thread
+from otpy._runtime._wakeups import finish_from_thread
 from otpy._runtime.offload import wait_until
 from otpy._system import clocks
 from otpy._system.thread_locks import RLock
@@ -111,21 +112,17 @@ class HandlerThread:
         since = self._since
         return since is not None and clocks.monotonic() - since > HANDLERS_TIMEOUT
 
-    @property
-    def _quiet(self) -> bool:
-        return not self._unfinished
-
     def settle(self, timeout: float = HANDLERS_TIMEOUT) -> bool:
         """Wait for all queued calls; return whether they were done within ``timeout`` seconds.
 
         For code that reads what the handlers have produced. A handler that calls this does not
         wait.
         """
-        if self._quiet or self._thread is threading.current_thread():
-            return self._quiet
+        if not self._unfinished or self._thread is threading.current_thread():
+            return not self._unfinished
         if THREAD.sched is not None:
             self.wait()
-            return self._quiet
+            return not self._unfinished
         done = threading.Event()
         self._put(done.set)
         return done.wait(timeout)
@@ -146,30 +143,18 @@ class HandlerThread:
         Raises ``ProcessExit`` if the process is ended meanwhile.
         """
         me = THREAD.proc
-        if me is None or not _needs_other_thread() or self._quiet or self.hangs:
+        if me is None or not _needs_other_thread() or not self._unfinished or self.hangs:
             return
         wait_until(me, self._put, me.node.clock.now() + HANDLERS_TIMEOUT)
 
     async def wait_async(self, me: "TaskProcess") -> None:
         """Do what ``wait`` does, as the last step of an async process."""
-        if not shares_thread() or self._quiet or self.hangs:
+        if not shares_thread() or not self._unfinished or self.hangs:
             return
         import asyncio
 
-        loop = me.loop
-        heard = loop.create_future()
-
-        def finish() -> None:
-            if not heard.done():
-                heard.set_result(None)
-
-        def finish_there() -> None:
-            try:
-                loop.call_soon_threadsafe(finish)
-            except RuntimeError:
-                pass  # the loop was closed meanwhile
-
-        self._put(finish_there)
+        heard = me.loop.create_future()
+        self._put(lambda: finish_from_thread(heard))
         try:
             await asyncio.wait({heard}, timeout=HANDLERS_TIMEOUT)
         except asyncio.CancelledError:

@@ -357,7 +357,7 @@ class Limit:
         with self.lock:
             first, self._lost = not self._lost, self._lost + len(items)
         if first:
-            self._report_in(0.0)
+            self.proc.node.timers.call_later(0.0, partial(self._report, 0))
         self._fail(items, (MAILBOX_FULL, self.size))
 
     def _fail(self, items: list[Any], reason: Any) -> None:
@@ -376,11 +376,6 @@ class Limit:
         proc.node.delivery.emit(failed)
         if shares_thread():
             proc.node.disposal.free(items)
-
-    def _report_in(self, seconds: float, before: int = 0) -> None:
-        node = self.proc.node
-        report = partial(self._report, before)
-        node.timers.call_later(seconds, report)
 
     def _report(self, before: int) -> None:
         """Report the messages lost so far, or end the problem if there were as many ``before``."""
@@ -404,7 +399,7 @@ class Limit:
             f"{mailbox} is full (max_queue={self.size}) and {loss} so far. Send less, handle "
             "messages faster, or use overflow='wait'"
         )
-        self._report_in(REPORT_INTERVAL, lost)
+        proc.node.timers.call_later(REPORT_INTERVAL, partial(self._report, lost))
 
     # The receiver's side. It uncounts or keeps an item under the lock, then passes free places on.
 

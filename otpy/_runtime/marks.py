@@ -9,9 +9,7 @@ Code objects with the same content are equal, even across files, so marks compar
 
 from collections.abc import Callable
 from types import CodeType, FrameType
-from typing import Any, TypeVar
-
-F = TypeVar("F", bound=Callable[..., Any])
+from typing import Any
 
 
 class Mark:
@@ -21,7 +19,7 @@ class Mark:
         # The reference to the code object keeps its id from being reused.
         self.functions: dict[int, CodeType] = {}
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Any]](self, function: F) -> F:
         code: CodeType = getattr(function, "__code__")  # noqa: B009 - not every callable has it
         self.functions[id(code)] = code
         return function

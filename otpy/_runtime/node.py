@@ -5,7 +5,7 @@ import threading
 import weakref
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from otpy._runtime._current import THREAD, forked_from, running_loop, why_no_threads
 from otpy._runtime._ending.deadline import Deadline
@@ -62,7 +62,6 @@ if TYPE_CHECKING:
     from otpy._runtime._ending.term import Term
     from otpy._runtime.tasks import LoopThread
 
-T = TypeVar("T")
 Listing = Callable[[bool], Iterable[dict[str, Any]]]  # True: only what its own processes lead
 
 
@@ -337,7 +336,7 @@ class Node:
         check_number("wait", timeout)
         return self.stopping.wait(min(timeout, LONGEST_WAIT))
 
-    def own(self, kind: type[T]) -> T:
+    def own[T](self, kind: type[T]) -> T:
         """Return the node's only instance of ``kind``, created on first use.
 
         Behaviours keep their state for each node in it.
@@ -410,18 +409,12 @@ class Node:
         made = self.original_identity
         return Ref(made.started, made.node, made.bits, next(self.numbers), owner)
 
-    def make(
-        self,
-        kind: str,
-        fn: Callable[..., Any] | None,
-        args: tuple[Any, ...] = (),
-        server: LoopInterface | None = None,
-    ) -> Process:
+    def make(self, kind: str, fn: Callable[..., Any] | None, args: tuple[Any, ...] = ()) -> Process:
         """Create a process without starting it.
 
         ``kind``: thread, pooled, green, kernel, cluster or async.
         """
-        proc = self.unlisted(kind, fn, args, server)
+        proc = self.unlisted(kind, fn, args)
         self.procs[proc.pid] = proc
         return proc
 

@@ -70,27 +70,24 @@ class Pool:
 
     def _main(self, first: list[Callable[[], None]]) -> None:
         first.pop()()  # a ``Thread`` keeps its arguments, but the job's data must be freed
+        while (job := self._next_job()) is not None:
+            job()
+            del job
+
+    def _next_job(self) -> Callable[[], None] | None:
+        """Wait for a job; return None if the thread is to end."""
         with self._lock:
             if self._stopped:
-                return
+                return None
             self._idle += 1
         while True:
             try:
-                job = self._jobs.get(timeout=IDLE_TIMEOUT)
+                return self._jobs.get(timeout=IDLE_TIMEOUT)
             except queue.Empty:
                 with self._lock:
-                    if self._idle > 0:
+                    if self._idle > 0:  # else a job was promised to this thread at the last moment
                         self._idle -= 1
-                        return
-                continue  # a job was promised to this thread at the last moment
-            if job is None:
-                return
-            job()
-            del job
-            with self._lock:
-                if self._stopped:
-                    return
-                self._idle += 1
+                        return None
 
     def stop(self) -> None:
         """End the idle threads now, and the others after their jobs."""

@@ -346,29 +346,21 @@ class LastWork(BaseException):
         self.reason = reason
 
 
-class Alias:
+class Alias(msgspec.Struct, eq=False):
     """An active alias; ``mode`` is as in OTP."""
 
-    __slots__ = ("mode",)
-
-    def __init__(self, mode: str) -> None:
-        self.mode = mode
+    mode: str
 
 
 class TaskAlias(Alias):
     """The alias and monitor of a task. If its result cannot be read, the monitor reports that."""
 
-    __slots__ = ()
 
-
-class Monitor:
+class Monitor(msgspec.Struct, eq=False):
     """A monitor that this process holds: the target, and the tag of the ``Down`` message."""
 
-    __slots__ = ("tag", "target")
-
-    def __init__(self, target: Pid | At, tag: Any) -> None:
-        self.target = target
-        self.tag = tag
+    target: Pid | At
+    tag: Any
 
     def enter(self, holder: "Process", ref: Ref) -> None:
         """Add this monitor to ``holder``. The calling thread must own the record of ``holder``."""
@@ -382,20 +374,11 @@ class Monitor:
 
 
 class SpawnRequest(Monitor):
-    """A request to spawn a process; it is kept among the monitors until the answer arrives.
+    """A request to spawn a process; it is kept among the monitors until the answer arrives."""
 
-    ``replies``: the answers that are delivered as messages, True for a pid and False for a reason.
-    """
-
-    __slots__ = ("link", "monitor", "replies")
-
-    def __init__(
-        self, target: At, tag: Any, link: bool, monitor: bool, replies: tuple[bool, ...]
-    ) -> None:
-        super().__init__(target, tag)
-        self.link = link
-        self.monitor = monitor
-        self.replies = replies
+    link: bool
+    monitor: bool
+    replies: tuple[bool, ...]  # the outcomes to deliver: True for a pid, False for a reason
 
     def reply(self, holder: "Process", ref: Ref, ok: bool, what: Any) -> None:
         """Send the result of the spawn to the requester, if it has asked for such results."""
@@ -405,8 +388,6 @@ class SpawnRequest(Monitor):
 
 class CallRequest(Monitor):
     """A call whose answer arrives as a message; it is kept among the monitors until then."""
-
-    __slots__ = ()
 
     def taken_back(self, holder: Pid, ref: Ref) -> Signal:
         return CancelCallSignal(holder, self.target, ref)

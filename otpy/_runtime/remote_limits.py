@@ -23,6 +23,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from otpy._runtime._current import may_wait
 from otpy._runtime.limits import Limit, LimitOptions, bypasses, check_can_wait, must_wait
 from otpy._runtime.offload import wait_until
@@ -44,19 +46,17 @@ ANSWER_TIMEOUT = 1.0  # seconds to wait for "noted", and to learn whether an add
 # Why an address has no limit: its process has ended, has none, or nobody has the name yet. The last
 # two answer an "ask".
 ENDED, FREE, VACANT = 0, 1, 2
+Waiters = OrderedDict[object, Callable[[], None]]
 
 
-class Credit:
+class Credit(msgspec.Struct, eq=False):
     """The messages that may still be sent to one address, and the senders that wait for more."""
 
-    __slots__ = ("asked", "due", "left", "owner", "waiters")
-
-    def __init__(self, owner: Pid | None, due: float = 0.0) -> None:
-        self.owner = owner  # None until it is known whether the address has a limit
-        self.due = due  # when senders stop waiting to learn that
-        self.left = 0
-        self.asked = False
-        self.waiters: OrderedDict[object, Callable[[], None]] = OrderedDict()
+    owner: Pid | None  # None until it is known whether the address has a limit
+    due: float = 0.0  # when senders stop waiting to learn that
+    left: int = 0
+    asked: bool = False
+    waiters: Waiters = msgspec.field(default_factory=Waiters)
 
 
 class RemoteLimits:
@@ -106,9 +106,8 @@ class RemoteLimits:
             if self._is_overdue(credit) or not may_wait():  # ``Busy`` would be a guess
                 return True
             if deadline is None or credit.due < deadline:
-                return self._wait(me, dest, credit, credit.due) or self.take(
-                    me, dest, body, deadline
-                )
+                has_credit = self._wait(me, dest, credit, credit.due)
+                return has_credit or self.take(me, dest, body, deadline)
         check_can_wait(shown(dest))
         return self._wait(me, dest, credit, deadline)
 

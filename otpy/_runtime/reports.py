@@ -183,8 +183,7 @@ def class_of(proc: Process) -> Any:
     """Return the callback class of a behaviour, or the user's function of another process."""
     module = (proc.server or NO_LOOP).module
     if module is None:
-        fn = proc.fn
-        return user_function(fn) if fn is not None else None
+        return user_function(proc.fn)
     instance: object = module
     kind = type(instance)
     return module._otpy_callback_class() if stands_for_another(kind) else kind
@@ -246,8 +245,7 @@ def code_of(proc: Process) -> str:
 
 def user_function(fn: Any) -> Any:
     """Return the user's function behind a body of otpy's own or a ``partial``."""
-    fn = getattr(fn, "__wrapped__", fn)
-    return without_arguments(fn) if issubclass(type(fn), partial) else fn
+    return without_arguments(getattr(fn, "__wrapped__", fn))
 
 
 def shown_reason(reason: Any) -> str:
@@ -483,7 +481,7 @@ def warn_of_children(parent: Process) -> None:
     """Log the servers that end with an ``attached`` block, unless the node stops right after it."""
     node = parent.node
     children = [
-        shown(name_of(proc) or proc.pid)
+        called(proc)
         for proc in map(node.procs.get, list(parent.links or ()))
         if proc and proc.trap_exit and behaviour_of(proc).parent == parent.pid
     ]

@@ -17,6 +17,7 @@ from otpy._runtime._current import TASK_PROCESS, THREAD, SyncCode, loop_getter, 
 from otpy._runtime._ending.origins import ORIGIN, Origin, terms_of
 from otpy._runtime._ending.stray_tasks import StrayTasks
 from otpy._runtime._loop_timers import LoopTimer, call_later, is_frozen_time
+from otpy._runtime._wakeups import finish_future
 from otpy._runtime.framework import JOINED, WrappedLoop, scoped
 from otpy._runtime.logger import LOG_THREAD, logger
 from otpy._runtime.process_state import ANY, RUNNING, LastWork, LoopInterface
@@ -186,7 +187,7 @@ class LoopWaits:
     def _wake_all(self) -> None:
         self._begun += 1
         for _ in range(count := len(self._woken)):  # the loop runs several, because one may raise
-            (_resume if count == 1 else _finish)(self._woken.popleft())
+            (_resume if count == 1 else finish_future)(self._woken.popleft())
 
     def add(self, proc: "TaskProcess") -> None:
         """Check a process's deadline soon, unless it has left ``waiting`` by then."""
@@ -270,13 +271,13 @@ class TaskProcess(LockedProcess):
             return
         try:
             if _loop_of_thread() is self.loop:
-                _finish(future)
+                finish_future(future)
             elif self.node.simulated:  # the seed decides about each wake-up
-                self.on_loop(_finish, future)
+                self.on_loop(finish_future, future)
             else:
                 self._waits.wake(self, future)
         except BaseException:  # Ctrl-C, maybe before the task was woken
-            self.on_loop(_finish, future)
+            self.on_loop(finish_future, future)
             raise
 
     def abandon(self) -> None:
@@ -395,7 +396,7 @@ class TaskProcess(LockedProcess):
         if future is None or until is None:
             return
         if until <= self.node.clock.now():
-            _finish(future)
+            finish_future(future)
         else:
             self._arm(until)
 
@@ -447,19 +448,16 @@ class TaskProcess(LockedProcess):
             TASK_PROCESS.set(None)
             if not (self.part_of or self.term or self.node.cluster_names(self.pid)):
                 self.jobs.clear()
-            self._over_after_jobs(reason)
+            self._end_after_jobs(reason)
 
-    def _over_after_jobs(self, reason: Any) -> None:
+    def _end_after_jobs(self, reason: Any) -> None:
         """End the process when the thread jobs that it awaited are over."""
         self.jobs = [job for job in self.jobs if not job.done()]
         if self.jobs:
-            self.jobs[0].add_done_callback(lambda _: self._over_after_jobs(reason))
+            self.jobs[0].add_done_callback(lambda _: self._end_after_jobs(reason))
         else:
-            self._over(reason)
-
-    def _over(self, reason: Any) -> None:
-        self.end(reason)
-        self.forget_body()
+            self.end(reason)
+            self.forget_body()
 
     def end(self, reason: Any) -> None:
         super().end(reason)
@@ -480,7 +478,7 @@ class TaskProcess(LockedProcess):
         """Have a warning logged if asyncio tasks of this server outlive its crash."""
         if not (self.node.simulated or is_demotion(self.reason)):
             title = class_name(class_of(self))
-            self.node.own(StrayTasks).watch(self, title, self.loop, _tasks_and_creators)
+            self.node.own(StrayTasks).watch(self, title, self.loop)
 
     async def serve_async(self, server: LoopInterface) -> None:
         """Do what ``serve`` does in the other executors."""
@@ -532,7 +530,7 @@ def creator_in(context: contextvars.Context) -> TaskProcess | None:
     return proc and proc.outside_blocks()
 
 
-def _tasks_and_creators() -> Iterator[tuple[str, TaskProcess | None]]:
+def tasks_and_creators() -> Iterator[tuple[str, TaskProcess | None]]:
     """Yield the name and the creator of each task on this loop, unless it is being cancelled."""
     for work, context in work_on_loop(asyncio.get_running_loop()):
         creator = creator_in(context)
@@ -684,13 +682,8 @@ def _in_scopes(node: "Node", loop: LoopInterface) -> Any:
     return WrappedLoop(loop, lambda item: scoped(node, partial(await_step, loop.handle, item)))
 
 
-def _finish(future: "asyncio.Future[None]") -> None:
-    if not future.done():
-        future.set_result(None)
-
-
 def _resume(future: "asyncio.Future[None]") -> None:
-    """Do as ``_finish``, in a callback of the loop, and run the task that waits at once.
+    """Do as ``finish_future``, in a callback of the loop, and run the task that waits at once.
 
     The future would schedule the task for the loop's next iteration, which adds a seventh to a call
     from a coroutine. asyncio has no API to read the callbacks of a future.

@@ -4,6 +4,8 @@ import heapq
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from otpy._runtime._current import ends_caller
 from otpy._runtime.logger import logger
 from otpy._system.thread_locks import RLock
@@ -16,32 +18,19 @@ LOG = logger("otpy.scheduler")
 MAX_CANCELLED_TIMERS = 64  # cancelled entries kept before the heap is compacted
 
 
-class Timer:
+class Timer(msgspec.Struct, eq=False):
     """An armed timer, which sends ``message`` to ``dest`` or calls ``action``.
 
-    It is dropped when the process ``dest`` dies. ``period``: the seconds after which a periodic
-    timer is due again, counted from when it was due. ``setter``: the process whose code has set it.
+    It is dropped when the process ``dest`` dies.
     """
 
-    __slots__ = ("action", "dest", "message", "period", "ref", "setter", "when")
-
-    def __init__(
-        self,
-        when: float,
-        ref: Ref,
-        dest: Pid | str | None,
-        message: Any,
-        period: float | None,
-        action: Callable[[], None] | None,
-        setter: Pid | None,
-    ) -> None:
-        self.when = when
-        self.ref = ref
-        self.dest = dest
-        self.message = message
-        self.period = period
-        self.action = action
-        self.setter = setter
+    when: float
+    ref: Ref
+    dest: Pid | str | None
+    message: Any
+    period: float | None  # seconds until it is due again, counted from when it was due
+    action: Callable[[], None] | None
+    setter: Pid | None  # the process whose code has set it
 
 
 class Timers:

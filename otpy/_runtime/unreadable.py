@@ -8,7 +8,7 @@ program has. A server that must not miss the rest of a message asks for ``Unread
 import logging
 from collections.abc import Callable, Hashable
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
 from otpy._runtime.logger import logger
@@ -20,7 +20,6 @@ from otpy.terms.pid import Pid, Ref
 if TYPE_CHECKING:
     from otpy._runtime.node import Node
 
-K = TypeVar("K", bound=Hashable)
 LOG = logger("otpy.mesh")
 RETRY_INTERVAL = 1.0  # seconds between two attempts to read a value
 CAUSES_AT_ONCE = 100  # causes that one attempt checks
@@ -60,7 +59,7 @@ def accept_unread(node: "Node", dest: Pid | Ref, owner: object) -> None:
     node.own(Acceptors).table[dest] = owner
 
 
-class Unread(Generic[K]):
+class Unread[K: Hashable]:
     """Items that wait until this node can read their values. Any thread may add one.
 
     While there are any, ``problem`` is reported with ``text``, their number and a cause.

@@ -4,9 +4,8 @@ import os
 import signal
 import sys
 from queue import Empty, Queue, SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 CAN_BLOCK = hasattr(signal, "pthread_sigmask")
 HANGUP: int | None = getattr(signal, "SIGHUP", None)
 QUIT: int | None = getattr(signal, "SIGQUIT", None)
@@ -49,7 +48,7 @@ def described(number: int) -> tuple[str, str | None]:
     return names.get(number, f"SIG{number}"), signal.strsignal(number)
 
 
-def interruptible_get(items: "Queue[T] | SimpleQueue[T]") -> T:
+def interruptible_get[T](items: Queue[T] | SimpleQueue[T]) -> T:
     """Wait for the next item. On Windows, Ctrl-C takes effect only between two waits."""
     while True:
         try:

@@ -19,11 +19,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from operator import attrgetter
 from traceback import walk_tb
-from types import FunctionType, TracebackType
+from types import TracebackType
 from typing import Any, Self
 
 import msgspec
 
+from otpy._runtime._bare_frames import empty_frame
 from otpy._runtime.process_state import Undo
 from otpy._runtime.reports import function_name
 from otpy.peer._context import in_trace, trace
@@ -282,10 +283,6 @@ def described(error: BaseException) -> tuple[Crash, list[Place]]:
     ]
 
 
-def _generator() -> Any:
-    yield
-
-
 def rebuilt(
     error: BaseException | None, crash: Crash | None, places: Sequence[Place] = ()
 ) -> BaseException:
@@ -303,8 +300,7 @@ def rebuilt(
         error = made
     if crash.traceback_text:
         object.__setattr__(error, "__cause__", RemoteTraceback(crash.traceback_text))  # if frozen
-    for module, file, name, line in reversed(places):  # a generator has a frame before it runs
-        code = _generator.__code__.replace(co_filename=file, co_name=name, co_qualname=name)
-        frame = FunctionType(code, {"__name__": module})().gi_frame
+    for module, file, name, line in reversed(places):
+        frame = empty_frame(module, file, name)
         error.with_traceback(TracebackType(error.__traceback__, frame, -1, line or 0))
     return error

@@ -90,8 +90,7 @@ def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
 
     A plain value stays as it is, up to ``most`` characters of a string.
     """
-    instance: object = value  # for type checkers
-    kind = type(instance)
+    kind = type_of(value)
     if value is None or kind is bool:
         return value
     if kind is int:
@@ -121,7 +120,7 @@ def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
     return sendable(shown(value, most))
 
 
-def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str, Any], int]:
+def plain_data(data: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
     """Return the plain form of an event's data, and about how many characters it has.
 
     A ``reason`` is always a string, or None.
@@ -129,20 +128,18 @@ def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str,
     found: dict[str, Any] = {}
     size = 0
     for key, value in data.items():
-        instance: object = value
-        kind = type(instance)
-        if kind is str and len(value) <= most and value.isascii():
+        kind = type_of(value)
+        if kind is str and len(value) <= MAX_TEXT and value.isascii():
             found[key] = value
             size += len(value)
         elif value is None or kind is bool or (kind is float and math.isfinite(value)):
             found[key] = value
             size += NUMBER_SIZE
         else:
-            text = key == "reason" and value is not None
-            found[key] = reason_text(value, most) if text else plain(value, most)
+            found[key] = reason_text(value) if key == "reason" else plain(value)
             length = _size(found[key])
             if length > MAX_VALUE_LENGTH:
-                found[key] = sendable(shown(value, most))
+                found[key] = sendable(shown(value, MAX_TEXT))
                 length = len(found[key])
             size += length
     return found, size

@@ -181,8 +181,8 @@ def test_correct_servers_get_no_warning(node, caplog):
 
 
 def test_many_crashes_share_a_search(node, caplog, monkeypatch):
-    searches, search = [], tasks._tasks_and_creators
-    monkeypatch.setattr(tasks, "_tasks_and_creators", lambda: searches.append(1) or search())
+    searches, search = [], tasks.tasks_and_creators
+    monkeypatch.setattr(tasks, "tasks_and_creators", lambda: searches.append(1) or search())
     for pid in [gen_server.start(Feed, None) for _ in range(200)]:
         process.exit(pid, "kill")
     assert classes_with_warnings(caplog) == ["Feed"]

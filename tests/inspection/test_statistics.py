@@ -3,6 +3,7 @@
 import json
 import threading
 import time
+from collections import deque
 
 import pytest
 
@@ -63,7 +64,9 @@ def test_met_01_messages_are_counted_for_each_class_also_of_the_dead(kind):
 def test_obs_09_a_node_keeps_an_hour_of_figures():
     assert vitals.KEPT_RECORDS * vitals.RECORD_INTERVAL == 3600
     node = Node("a@127.0.0.1")
-    node.vitals = vitals.Vitals(node, check_interval=0.02, record_interval=0.05, kept_records=5)
+    assert node.vitals.records.maxlen == vitals.KEPT_RECORDS
+    node.vitals.check_interval, node.vitals.record_interval = 0.02, 0.05
+    node.vitals.records = deque(maxlen=5)
     with node, node.attached():
         pid = process.spawn(process.sleep, float("inf"), green=True)
         for _ in range(300):

@@ -111,7 +111,8 @@ def test_a_destructor_that_never_returns_does_not_keep_others(node, held):
 
 
 def test_objects_are_freed_while_a_destructor_hangs_for_ever(held):
-    disposal = Disposal("freeing@127.0.0.1", False, hold_limit=0.01)
+    disposal = Disposal("freeing@127.0.0.1", False)
+    disposal.hold_limit = 0.01
     begun, go_on = held
     freed = []
 
@@ -152,7 +153,7 @@ def test_a_slow_start_of_the_thread_leaves_no_destructor_to_the_caller(monkeypat
 
 def test_the_thread_that_frees_ends_with_its_node():
     node = Node("freeing@127.0.0.1")
-    node.disposal = Disposal(node.name, False, idle=3600.0)
+    node.disposal.idle_timeout = 3600.0
     node.start()
     freed = threading.Event()
 

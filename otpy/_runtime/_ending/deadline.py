@@ -253,11 +253,11 @@ class Deadline:
     def time_for_child(self, stopper: Pid, seconds: float | None) -> ChildTime:
         """Return the limits of a child that ``stopper`` asks now to stop within ``seconds``."""
         now = self._node.clock.now()
-        tree = self.time_for_tree(list(self._upwards(stopper)))
+        tree = self.time_for_tree(list(self.ancestry(stopper)))
         limits = [] if tree is None else [one for one in tree.limits if one.until < inf]
         stop = min(limits, key=lambda limit: limit.until, default=None)
         until = min(inf if seconds is None else now + seconds, inf if stop is None else stop.until)
-        is_restart = any(proc.pid in self._restarting for proc in self._upwards(stopper))
+        is_restart = any(proc.pid in self._restarting for proc in self.ancestry(stopper))
         work_ends = self.end_of(WORK, stopper)
         if work_ends < inf:
             until = min(until, work_ends if self.is_reserve_needed() else self._of(stopper).until)
@@ -267,7 +267,7 @@ class Deadline:
         end_by = min(own.end_of(SAVING), work_ends)
         return ChildTime(now, terminate_by, end_by, own.until, stop, drains)
 
-    def _upwards(self, pid: Pid) -> Iterator[Process]:
+    def ancestry(self, pid: Pid) -> Iterator[Process]:
         """Yield a process, its parent, and so on."""
         proc = self._node.procs.get(pid)
         while proc is not None:
@@ -293,7 +293,7 @@ class Deadline:
 
     def is_stopping(self, pid: Pid) -> bool:
         """Return whether a stop has begun for a process, or for a supervisor above it."""
-        return self.time_for_tree(list(self._upwards(pid))) is not None
+        return self.time_for_tree(list(self.ancestry(pid))) is not None
 
     def cleanup_time(self, besides: Container[Process] = ()) -> float:
         """Return the seconds that the running servers may need when they are stopped in turn."""

@@ -127,15 +127,15 @@ class Deadlocks:
             self._search_by(now + max(self._least_pause(), PAUSE_SHARE * (now - self._latest)))
         for pid in dict.fromkeys(self._stoppers.values()):
             if (stopper := procs.get(pid)) is not None and stopper.waiting >= ANY:
-                self._end_circles(stopper, None)
+                self._end_cycles(stopper, None)
         for pid in list(self._awaited_ends):
             if (caller := procs.get(pid)) is not None and caller.waiting == REPLY:
-                self._end_circles(caller, From(pid, caller.call_tag, pid))
+                self._end_cycles(caller, From(pid, caller.call_tag, pid))
         children = [(one, time) for pid, time in self._times.items() if (one := procs.get(pid))]
         if (due := self._overdue.end(children)) < inf:
             self._search_by(max(due, now + self._least_pause()))
 
-    def _end_circles(self, root: Process, own_call: From | None) -> None:
+    def _end_cycles(self, root: Process, own_call: From | None) -> None:
         """End the waits of the children that ``root`` both holds up and waits for."""
         cut: set[Process] = set()
         for child, call in self._held_up(root, own_call, forever=False).items():
@@ -155,14 +155,9 @@ class Deadlocks:
         """Return whether ``root`` waits for the end of a stopping child, or of an ancestor."""
         if child.pid not in self._stoppers or not child.is_for_answer(child.waiting):
             return False
-        proc: Process | None = child
-        while proc is not None:
-            pid = proc.pid
-            if self._stoppers.get(pid) == root.pid or self._awaited_ends.get(root.pid) == pid:
-                return True
-            parent = behaviour_of(proc).parent
-            proc = None if parent is None or parent == pid else self.node.procs.get(parent)
-        return False
+        awaited = self._awaited_ends.get(root.pid)
+        pids = (proc.pid for proc in self.node.deadline.ancestry(child.pid))
+        return any(pid == awaited or self._stoppers.get(pid) == root.pid for pid in pids)
 
     def _held_up(
         self, root: Process, own_call: From | None, forever: bool

@@ -21,6 +21,8 @@ import time
 from math import inf
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from otpy._runtime._ending.interruptions import forbids_interruption
 from otpy._runtime._watch.interrupt import (
     INTERRUPT_INTERVAL,
@@ -47,33 +49,25 @@ SUCCESSOR_TIMEOUT = 5.0  # seconds to look for a successor before the report is 
 LAST_SUCCESSION = 0.5  # the same, on a node that is about to disconnect
 POLL_INTERVAL = 0.01  # seconds between attempts to find a successor in that case
 MAX_ATTEMPTS = 50  # attempts to find a thread where it can be interrupted, in one check
+INTERRUPTED = (
+    "The thread of process %s was interrupted, once: it was still working after the process had "
+    "ended"
+)
 
 
-class _Case:
-    """The state of an orphan: its time of death, its last CPU time, and when to check it next."""
+class _Case(msgspec.Struct, eq=False):
+    """The state of one orphan."""
 
-    __slots__ = (
-        "at",
-        "cpu",
-        "died",
-        "is_exempt",
-        "is_reported",
-        "names",
-        "pause",
-        "really_died",
-    )
-
-    def __init__(self, died: float, at: float) -> None:
-        self.died = died
-        # The time of death on the real clock. ``join`` needs this, because threads run in real time
-        # even if the node's clock does not.
-        self.really_died = clocks.monotonic()
-        self.at = at
-        self.pause = PAUSES.first
-        self.cpu: float | None = None  # seconds
-        self.is_reported = False
-        self.is_exempt = False  # True if it must not be interrupted, or not again
-        self.names: list[Any] = []  # its former names in the cluster, which are free now
+    died: float
+    # The time of death on the real clock. ``join`` needs this, because threads run in real time
+    # even if the node's clock does not.
+    really_died: float
+    at: float  # when the next check is due
+    is_exempt: bool  # True if it must not be interrupted, or not again
+    pause: float = PAUSES.first
+    cpu: float | None = None  # its CPU time at the last check, in seconds
+    is_reported: bool = False
+    names: list[Any] = []  # its former names in the cluster, which are free now
 
 
 class Orphans(dict[Pid, "ThreadProcess"]):
@@ -88,9 +82,8 @@ class Orphans(dict[Pid, "ThreadProcess"]):
     def add(self, proc: "ThreadProcess") -> None:
         """Add a process that has died while its thread may still run its code."""
         now = self._node.clock.now()
-        case = _Case(now, now + self._node.orphan_grace)
-        case.is_exempt = forbids_interruption(proc)
-        self._cases[proc.pid] = case
+        due = now + self._node.orphan_grace
+        self._cases[proc.pid] = _Case(now, clocks.monotonic(), due, forbids_interruption(proc))
         self[proc.pid] = proc
 
     def names_released(self, holder: Pid, who: Any, names: list[Any]) -> None:
@@ -131,7 +124,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
                 while not (found := self._successors(proc, case)) and clocks.monotonic() < until:
                     time.sleep(POLL_INTERVAL)
                 case.is_reported = True
-                self._report(proc, self._node.clock.now() - case.died, case.names, found)
+                self._report(proc, case, self._node.clock.now(), found)
 
     def close(self) -> None:
         """Stop watching threads, because the node has stopped."""
@@ -179,7 +172,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
                 return
             # Set the flag before reporting, because ``names_released`` may reset it meanwhile.
             case.is_reported = True
-            self._report(proc, now - case.died, case.names, successors)
+            self._report(proc, case, now, successors)
         elif cpu is not None and case.cpu is not None and cpu > case.cpu and not case.is_exempt:
             self._interrupt(proc, case)
         else:
@@ -188,24 +181,18 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
     def _interrupt(self, proc: "ThreadProcess", case: _Case) -> None:
         package = package_of_process(proc)
-        ended_by = Interrupter(proc)
+        interrupter = Interrupter(proc)
         try:
             for _ in range(MAX_ATTEMPTS):
-                if ended_by.interrupt(proc.turn, package, proc.reason):
+                if interrupter.interrupt(proc.turn, package, proc.reason):
                     case.is_exempt = True
-                    self._interrupted(proc)
+                    LOG.warning(INTERRUPTED, proc.name or repr(proc.pid))
+                    reason = reason_text(proc.reason)
+                    self._node.events.emit("orphan_interrupted", pid=proc.pid, reason=reason)
                     return
                 time.sleep(INTERRUPT_INTERVAL)
         finally:
-            ended_by.cancel()
-
-    def _interrupted(self, proc: "ThreadProcess") -> None:
-        LOG.warning(
-            "The thread of process %s was interrupted, once: it was still working after the "
-            "process had ended",
-            proc.name or repr(proc.pid),
-        )
-        self._node.events.emit("orphan_interrupted", pid=proc.pid, reason=reason_text(proc.reason))
+            interrupter.cancel()
 
     def _successors(self, proc: "ThreadProcess", case: _Case) -> dict[Any, Pid]:
         """Return the processes that have the orphan's names now, by name."""
@@ -216,12 +203,9 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         return {name: pid for name, pid in found.items() if pid not in (None, proc.pid)}
 
     def _report(
-        self,
-        proc: "ThreadProcess",
-        seconds: float,
-        names: list[Any],
-        successors: dict[Any, Pid],
+        self, proc: "ThreadProcess", case: _Case, now: float, successors: dict[Any, Pid]
     ) -> None:
+        seconds = now - case.died
         frames = frames_of(proc.thread)
         if not frames:
             return  # it has just ended
@@ -230,7 +214,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             f"; {pid!r} has its name {name!r} now, so both may run"
             for name, pid in successors.items()
         )
-        if free := [name for name in names if name not in successors]:
+        if free := [name for name in case.names if name not in successors]:
             both += f"; its names {free!r} are free, so another process may run beside it"
         report: dict[str, Any] = {
             "label": "orphan",

@@ -84,31 +84,25 @@ class Stopping:
     def begin(self, reason: Any, timeout: float) -> bool:
         """Return whether the caller must stop the node; False if an earlier call does or did it."""
         me = current_or_none()
-        inside = me is not None and me.node is self.node
         node = self.node
-        if inside and self.caller is None:
-            self.caller = me
-        if (
-            self._hooks()
-            and me is not None
-            and inside
-            and me.sched is not None
-            and not node.simulated
-        ):
-            self.halt(reason, timeout)  # the hooks may need this scheduler, so it must not wait
-            while True:
-                me.park(REPLY, None)
+        is_inside = me is not None and me.node is node
+        if me is not None and is_inside:
+            self.caller = self.caller or me
+            if self._has_hooks() and me.sched is not None and not node.simulated:
+                self.halt(reason, timeout)  # the hooks may need this scheduler, so it must not wait
+                while True:
+                    me.park(REPLY, None)
         with node.lock:
             first = not self._begun
             self._begun = True
         if not first:
-            if not inside and running_loop() is None and THREAD.sched is None:
+            if not is_inside and running_loop() is None and THREAD.sched is None:
                 self._ended.wait()
             return False
         self.reason = reason
         return True
 
-    def _hooks(self) -> bool:
+    def _has_hooks(self) -> bool:
         return self.node.state == "running" and bool(self.before)
 
     def prepare(self, reason: Any, timeout: float) -> None:
@@ -117,7 +111,7 @@ class Stopping:
         node.deadline.begin(timeout, setting="timeout= of Node.stop")
         node.readiness.enter("stopping", reason)
         node.drain()
-        if self._hooks():
+        if self._has_hooks():
             self._await_hooks(reason, timeout)
         node.readiness.stopped(reason)
 
@@ -148,12 +142,15 @@ class Stopping:
         clock = self.node.clock
         until = clock.now() + timeout
         for hook in reversed(list(self.before)):
-            try:
-                hook(reason, max(0.0, until - clock.now()))
-            except BaseException as error:  # a broken hook must not keep the node from stopping
-                if ends_caller(error):
-                    raise
-                LOG.exception("%s: %r raised before the stop", self.node.name, hook)
+            self._call(hook, "before", reason, max(0.0, until - clock.now()))
+
+    def _call(self, hook: Callable[..., None], when: str, *args: Any) -> None:
+        try:
+            hook(*args)
+        except BaseException as error:  # a broken hook must not keep the node from stopping
+            if ends_caller(error):
+                raise
+            LOG.exception("%s: %r raised %s the stop", self.node.name, hook, when)
 
     def halt(self, reason: Any, timeout: float) -> None:
         """Stop the node on another thread or process, and return at once."""
@@ -169,12 +166,7 @@ class Stopping:
         """Run the ``after_stop`` hooks, then wake the callers of ``wait``."""
         try:
             for hook in self.after:
-                try:
-                    hook(self.reason)
-                except BaseException as error:  # the other hooks must run, too
-                    if ends_caller(error):
-                        raise
-                    LOG.exception("%s: %r raised after the stop", self.node.name, hook)
+                self._call(hook, "after", self.reason)
         finally:
             self._ended.set()
             for wake in self._wakers.copy():

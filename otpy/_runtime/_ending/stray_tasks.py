@@ -8,7 +8,6 @@ the last one, and the pause between two searches grows with the time that they t
 """
 
 import weakref
-from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -34,8 +33,6 @@ WARNING = (
     "that it ends with the server. If the task belongs to a client that the program shares, such "
     "as a connection pool, it is harmless, and you can ignore this warning"
 )
-# A function that yields the name of each running task of the current loop, with its creator.
-Search = Callable[[], Iterable[tuple[str, Process | None]]]
 
 
 class Crashed(NamedTuple):
@@ -56,37 +53,37 @@ class StrayTasks:
         )
         self._pause = GRACE
 
-    def watch(self, dead: Process, title: str, loop: "AbstractEventLoop", search: Search) -> None:
+    def watch(self, dead: Process, title: str, loop: "AbstractEventLoop") -> None:
         """Have the tasks of a server searched for later. Any thread may call this."""
         node = dead.node
         if may_warn(node, "stray_asyncio_task", title):
-            self._add(node, loop, search, [Crashed(weakref.ref(dead), title, node.clock.now())])
+            self._add(node, loop, [Crashed(weakref.ref(dead), title, node.clock.now())])
 
-    def _add(
-        self, node: "Node", loop: "AbstractEventLoop", search: Search, crashed: list[Crashed]
-    ) -> None:
+    def _add(self, node: "Node", loop: "AbstractEventLoop", crashed: list[Crashed]) -> None:
         with self._lock:
             is_first = loop not in self._pending
             self._pending.setdefault(loop, []).extend(crashed)
         if is_first:
-            node.timers.call_later(self._pause, partial(self._hand_to_loop, node, loop, search))
+            node.timers.call_later(self._pause, partial(self._hand_to_loop, node, loop))
 
-    def _hand_to_loop(self, node: "Node", loop: "AbstractEventLoop", search: Search) -> None:
+    def _hand_to_loop(self, node: "Node", loop: "AbstractEventLoop") -> None:
         with suppress(RuntimeError):  # the loop is closed, so its tasks no longer run
-            loop.call_soon_threadsafe(self._search, node, loop, search, context=Context())
+            loop.call_soon_threadsafe(self._search, node, loop, context=Context())
 
-    def _search(self, node: "Node", loop: "AbstractEventLoop", search: Search) -> None:
+    def _search(self, node: "Node", loop: "AbstractEventLoop") -> None:
+        from otpy._runtime.tasks import tasks_and_creators  # that module imports this one
+
         began = node.clock.now()
         with self._lock:
             pending = self._pending.pop(loop)
         due = {one.proc(): one.title for one in pending if began - one.at >= GRACE}
         due.pop(None, None)
         if due and node.readiness.phase != "stopping":
-            for task, creator in search():
+            for task, creator in tasks_and_creators():
                 if (title := due.get(creator)) is not None:
                     text = WARNING.format(server=title, task=task)
                     warn_once(node, "stray_asyncio_task", text, LOG, subject=title)
             pause = PAUSE_FACTOR * (node.clock.now() - began)
             self._pause = min(max(GRACE, pause), LONGEST_PAUSE)
         if recent := [one for one in pending if began - one.at < GRACE]:
-            self._add(node, loop, search, recent)
+            self._add(node, loop, recent)

@@ -30,7 +30,7 @@ from otpy._runtime.marks import begins_process, expects_exit, uninterrupted
 from otpy._runtime.reports import function_name, server_class, user_function
 from otpy._runtime.source_lines import OTPY
 from otpy._system.gil import IS_FREE_THREADED
-from otpy.terms.errors import Interruption, ProcessExit
+from otpy.terms.errors import Interruption
 
 if TYPE_CHECKING:
     from otpy._runtime.process_state import Process
@@ -266,21 +266,6 @@ class Target(Protocol):
     def turn(self) -> int: ...
 
 
-def exit_class(reason: Any) -> type[Interruption]:
-    """Return a subclass of ``Interruption``, shown as ``ProcessExit``, that takes no arguments."""
-
-    def init(self: Interruption) -> None:
-        Interruption.__init__(self, reason)
-
-    members = {"__init__": init, "__module__": ProcessExit.__module__}
-    return type(ProcessExit.__name__, (Interruption,), members)
-
-
-def _spared(frames: Iterable[FrameType]) -> bool:
-    """Return whether one of these frames runs a function of ``SPARED``."""
-    return any(outer.f_code.co_name in SPARED for outer in frames)
-
-
 class PendingExit:
     """An exception that a thread is to raise itself, at the next safe place in the user's code."""
 
@@ -300,7 +285,8 @@ class PendingExit:
 
     def function_begins(self, frame: FrameType) -> None:
         """Raise the exception at the beginning of a function, if that is safe."""
-        if is_own(frame, self.package) and not _spared(outwards(frame)):
+        callers = (one.f_code.co_name for one in outwards(frame))
+        if is_own(frame, self.package) and SPARED.isdisjoint(callers):
             self.raise_in(frame)
 
     def stops_at(self, frame: FrameType, at: int) -> bool:
@@ -314,7 +300,7 @@ class PendingExit:
         # A new thread may have the id of one that has ended.
         if self.target.thread is threading.current_thread() and may_end(outwards(frame)):
             self.is_raised = True
-            raise exit_class(self.reason)
+            raise Interruption(self.reason)
 
 
 def _places_of(code: CodeType) -> frozenset[int]:

@@ -18,6 +18,8 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
+import msgspec
+
 from otpy._runtime._watch.debugger import check_debugpy, is_prompt_open, was_paused_within
 from otpy._runtime._watch.frames import frames_now, user_places
 from otpy._runtime._watch.interrupt import callback_of
@@ -61,18 +63,15 @@ class Allowance(NamedTuple):
     is_problem: bool = True  # False for an ``init`` that only gets a warning
 
 
-class Timing:
+class Timing(msgspec.Struct, eq=False):
     """One callback that a check has found running, or that has started work in a term."""
 
-    __slots__ = ("allowance", "is_last", "is_seen", "isolated_stack", "seconds", "tasks")
-
-    def __init__(self) -> None:
-        self.is_seen = False  # True from the first check on
-        self.is_last = False  # True if its server has begun to terminate because of it
-        self.tasks: list[Pid] = []
-        self.seconds = 0.0
-        self.allowance: Allowance | None = None
-        self.isolated_stack: list[str] | None = None
+    is_seen: bool = False  # True from the first check on
+    is_last: bool = False  # True if its server has begun to terminate because of it
+    tasks: list[Pid] = []
+    seconds: float = 0.0
+    allowance: Allowance | None = None
+    isolated_stack: list[str] | None = None
 
     @property
     def is_settled(self) -> bool:

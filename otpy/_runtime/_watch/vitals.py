@@ -59,17 +59,10 @@ class Record(NamedTuple):
 class Vitals:
     """The latest check of a node's queues, and the records of the last hour."""
 
-    def __init__(
-        self,
-        node: "Node",
-        *,
-        check_interval: float = CHECK_INTERVAL,
-        record_interval: float = RECORD_INTERVAL,
-        kept_records: int = KEPT_RECORDS,
-    ) -> None:
+    def __init__(self, node: "Node") -> None:
         self._node = node
-        self._check_interval = check_interval
-        self.record_interval = record_interval
+        self.check_interval = CHECK_INTERVAL
+        self.record_interval = RECORD_INTERVAL
         self._walk: Iterator[None] | None = None
         self._next_check = 0.0
         self._next_record = 0.0
@@ -82,7 +75,7 @@ class Vitals:
         self.noticed: dict[Pid, int] = {}  # the longer queues of the last check
         self.long: dict[Pid, Process] = {}  # processes for which ``queue_long`` was emitted
         self._warned: set[Pid] = set()
-        self.records: deque[Record] = deque(maxlen=kept_records)
+        self.records: deque[Record] = deque(maxlen=KEPT_RECORDS)
 
     def check(self, now: float, submit: Callable[[Callable[[], None]], Any]) -> float:
         """Do a part of what is due; return the seconds until the next part.
@@ -92,7 +85,7 @@ class Vitals:
         if self._walk is None:
             if now < self._next_check:
                 return self._next_check - now
-            self._next_check = now + self._check_interval
+            self._next_check = now + self.check_interval
             self._walk = self._check(submit)
         try:
             over = next(self._walk, self) is self
@@ -105,7 +98,7 @@ class Vitals:
             if now >= self._next_record:
                 self._next_record = now + self.record_interval - READ_PAUSE
                 self._record(now)
-            return self._check_interval
+            return self.check_interval
         return READ_PAUSE
 
     def _check(self, submit: Callable[[Callable[[], None]], Any]) -> Iterator[None]:
@@ -118,14 +111,12 @@ class Vitals:
                 if proc.mailbox or proc.held:
                     count = queue_length(proc)
                     queued += count
+                    longest = max(longest, count)
                     if count >= NOTICED_QUEUE:
                         noticed[proc.pid] = count
-                        longest = max(longest, count)
-                        if count >= LONG_QUEUE and proc.pid not in self.long:
-                            self.long[proc.pid] = proc
-                            submit(self._event("queue_long", proc, count))
-                    elif count > longest:
-                        longest = count
+                    if count >= LONG_QUEUE and proc.pid not in self.long:
+                        self.long[proc.pid] = proc
+                        submit(self._event("queue_long", proc, count))
             yield
         for pid, proc in list(self.long.items()):
             count = queue_length(proc) if proc.alive else 0
@@ -134,8 +125,7 @@ class Vitals:
                 self._warned.discard(pid)
                 submit(self._event("queue_short", proc, count))
             elif count >= LONG_QUEUE and pid not in self._warned:
-                node, when = self._node, self._node.clock.now() + WARNING_DELAY
-                node.timers.arm(when, node.new_ref(), None, action=partial(self._warn, proc))
+                self._node.timers.call_later(WARNING_DELAY, partial(self._warn, proc))
         self.queued, self.longest, self.noticed = queued, longest, noticed
         # Processes that ended during the check count among the dead.
         self.handled = max(self.handled, handled + sum(list(self._node.counts.handled.values())))

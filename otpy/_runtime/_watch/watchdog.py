@@ -53,31 +53,33 @@ CHECK_INTERVAL = 0.01  # seconds between checks
 # Seconds for which a green process may block its scheduler before it is reported.
 HELD_REPORT_DELAY = 0.05
 IDLE_INTERVAL = 1.0  # seconds between checks while all schedulers sleep, in case a wakeup is missed
+HELD = "Process %r holds the scheduler %s for %.3f s: %s\n%s"
+RELEASED = "Process %r has let go of the scheduler %s after %.3f s: %s"
+ENDED = "Process %r has let go of the scheduler %s after %.3f s, ended by green_limit: %s"
+STUCK = (
+    "Process %r holds the scheduler %s for %.3f s and cannot be ended so far: it was never found "
+    "running its own Python code (use process.blocking): %s\n%s"
+)
 
 
 class _Watch:
     """The state of one scheduler: the dispatch seen at the last check, and its reports."""
 
-    __slots__ = (
-        *("again", "ended_by", "held", "limit", "named", "proc", "sched", "since", "interrupts"),
-        "turn",
-    )
-
     def __init__(self, sched: "Scheduler", limit: float) -> None:
         self.sched = sched
         self.limit = limit
-        self.ended_by = Interrupter(sched)
+        self.interrupter = Interrupter(sched)
         self.begin(0, 0.0)
 
     def begin(self, turn: int, now: float) -> None:
         """Start to observe another dispatch."""
         self.turn = turn
         self.since = now
-        self.held = 0.0
-        self.again = 0.0
-        self.interrupts = 0
+        self.held = 0.0  # seconds
+        self.next_interrupt = 0.0  # the value of ``held`` at which it is interrupted again
+        self.may_be_stuck = True  # False once it was interrupted, or reported as stuck
         self.proc: GreenProcess | None = None
-        self.named: dict[str, Any] | None = None
+        self.report: dict[str, Any] | None = None
 
 
 class Watchdog:
@@ -88,17 +90,15 @@ class Watchdog:
         node: "Node",
         schedulers: list["Scheduler"],
         green_limit: float,
-        servers: "Scheduler | None" = None,
+        servers: "Scheduler",
     ) -> None:
         self.node = node
         self.green_limit = green_limit
         self._schedulers = schedulers
         self._watches = [_Watch(sched, green_limit) for sched in schedulers]
-        if servers is not None:
-            # If a user's handler blocks one of otpy's own servers, the server is reported, but
-            # never terminated. Its scheduler does not wake the watchdog, because every incoming
-            # frame would do so.
-            self._watches.append(_Watch(servers, float("inf")))
+        # If a user's handler blocks one of otpy's own servers, the server is reported, but never
+        # terminated. Its scheduler does not wake the watchdog, because every incoming frame would.
+        self._watches.append(_Watch(servers, float("inf")))
         self._wakeup_lock = WakeupLock()
         self._wakeup_lock.acquire()
         self._stopping = False
@@ -145,7 +145,7 @@ class Watchdog:
                 grow_futex_table()
             pause = CHECK_INTERVAL if woken else self.check()
         for watch in self._watches:
-            watch.ended_by.cancel()
+            watch.interrupter.cancel()
 
     def holding(self) -> "list[tuple[GreenProcess, float, str | None]]":
         """Return the processes that hold a scheduler now: for how long, and by which callback."""
@@ -153,7 +153,7 @@ class Watchdog:
         return [
             (proc, now - watch.since, named["callback"])
             for watch in self._watches
-            if (proc := watch.proc) is not None and (named := watch.named) is not None
+            if (proc := watch.proc) is not None and (named := watch.report) is not None
         ]
 
     def check(self) -> float:
@@ -203,19 +203,18 @@ class Watchdog:
             watch.begin(turn, now)
             return CHECK_INTERVAL if moved or not sched.sleeping else 0.0
         watch.held += min(passed, 2 * CHECK_INTERVAL)
-        is_to_name = watch.held > HELD_REPORT_DELAY and watch.named is None
-        if (is_to_name or watch.held > watch.limit) and was_paused_within(self.node, watch.held):
+        is_unreported = watch.held > HELD_REPORT_DELAY and watch.report is None
+        if (is_unreported or watch.held > watch.limit) and was_paused_within(self.node, watch.held):
             watch.held = 0.0
-        elif is_to_name:
-            self._name(watch, proc, now)
-        if watch.held <= watch.limit or watch.named is None:
+        elif is_unreported:
+            self._report_held(watch, proc, now)
+        if watch.held <= watch.limit or watch.report is None:
             return CHECK_INTERVAL
         return self._end(watch, proc, now)
 
     # Reports. The pool writes them, because the process may hold a lock of the log.
 
-    def _name(self, watch: _Watch, proc: "GreenProcess", now: float) -> None:
-        """Report the process that holds the scheduler."""
+    def _report_held(self, watch: _Watch, proc: "GreenProcess", now: float) -> None:
         sched = watch.sched
         frames = frames_of(sched.thread)
         cls = server_class(proc)
@@ -231,48 +230,30 @@ class Watchdog:
         }
         if sched.turn != watch.turn:
             return  # it has just let go, so the stack may be another process's
-        watch.proc, watch.named = proc, report
-        self._report(
-            lambda: LOG.warning(
-                "Process %r holds the scheduler %s for %.3f s: %s\n%s",
-                *_who(report),
-                report["seconds"],
-                _what(report),
-                "".join(report["stack"]).rstrip(),
-                extra=with_report(report),
-            ),
-            "scheduler_held",
-            report,
-        )
+        watch.proc, watch.report = proc, report
+        self._report(logging.WARNING, HELD, report)
 
     def _let_go(self, watch: _Watch, now: float) -> None:
-        watch.ended_by.cancel()
-        proc, named = watch.proc, watch.named
+        watch.interrupter.cancel()
+        proc, named = watch.proc, watch.report
         if proc is None or named is None:
             return
         ended = not proc.alive and same(proc.reason, (GREEN_LIMIT, self.green_limit))
         report = {**named, "label": "scheduler_released", "seconds": now - watch.since}
         report["ended"] = ended
         del report["stack"]
-        self._report(
-            lambda: LOG.log(
-                logging.ERROR if ended else logging.INFO,
-                "Process %r has let go of the scheduler %s after %.3f s%s: %s",
-                *_who(report),
-                report["seconds"],
-                ", ended by green_limit" if ended else "",
-                _what(report),
-                extra=with_report(report),
-            ),
-            "scheduler_released",
-            report,
-        )
+        level, text = (logging.ERROR, ENDED) if ended else (logging.INFO, RELEASED)
+        self._report(level, text, report)
 
-    def _report(self, log: Callable[[], None], event: str | None, report: dict[str, Any]) -> None:
+    def _report(self, level: int, text: str, report: dict[str, Any], is_event: bool = True) -> None:
         def job() -> None:
-            log()
-            if event is not None:
-                self.node.events.emit(event, **report)
+            who = report["registered_name"] or report["pid"]
+            args = [who, report["scheduler"], report["seconds"], _callback_text(report)]
+            if "stack" in report:
+                args.append("".join(report["stack"]).rstrip())
+            LOG.log(level, text, *args, extra=with_report(report))
+            if is_event:
+                self.node.events.emit(report["label"], **report)
 
         self._submit(job)
 
@@ -280,48 +261,34 @@ class Watchdog:
 
     def _end(self, watch: _Watch, proc: "GreenProcess", now: float) -> float:
         """Try to terminate the process; return the seconds until the next check."""
-        if watch.held < watch.again:
+        if watch.held < watch.next_interrupt:
             return CHECK_INTERVAL
         limit = self.green_limit
         package = package_of_process(proc)
-        if watch.ended_by.interrupt(watch.turn, package, (GREEN_LIMIT, limit)):
-            watch.interrupts += 1
-            watch.ended_by.cancel()
-            watch.again = watch.held + limit / 5  # time for its ``terminate`` and other clean-up
-        elif watch.interrupts == 0 and watch.held > limit * 1.2:
-            watch.interrupts = -1
-            self._cannot(watch, now)
+        if watch.interrupter.interrupt(watch.turn, package, (GREEN_LIMIT, limit)):
+            watch.may_be_stuck = False
+            watch.interrupter.cancel()
+            watch.next_interrupt = (
+                watch.held + limit / 5
+            )  # time for its ``terminate`` and other clean-up
+        elif watch.may_be_stuck and watch.held > limit * 1.2:
+            watch.may_be_stuck = False
+            self._report_stuck(watch, now)
         return INTERRUPT_INTERVAL
 
-    def _cannot(self, watch: _Watch, now: float) -> None:
-        assert watch.named is not None
+    def _report_stuck(self, watch: _Watch, now: float) -> None:
+        assert watch.report is not None
         frames = frames_of(watch.sched.thread)
         report: dict[str, Any] = {
-            **watch.named,
+            **watch.report,
             "label": "scheduler_held_unendable",
             "seconds": now - watch.since,
             "stack": shown_stack(frames),
         }
-        self._report(
-            lambda: LOG.error(
-                "Process %r holds the scheduler %s for %.3f s and cannot be ended so far: it was "
-                "never found running its own Python code (use process.blocking): %s\n%s",
-                *_who(report),
-                report["seconds"],
-                _what(report),
-                "".join(report["stack"]).rstrip(),
-                extra=with_report(report),
-            ),
-            None,
-            report,
-        )
+        self._report(logging.ERROR, STUCK, report, is_event=False)
 
 
-def _who(report: dict[str, Any]) -> tuple[Any, str]:
-    return report["registered_name"] or report["pid"], report["scheduler"]
-
-
-def _what(report: dict[str, Any]) -> str:
+def _callback_text(report: dict[str, Any]) -> str:
     cls = report["class"]
     callback = report["callback"] or "its loop"
     return f"{callback} of {cls.__module__}.{cls.__qualname__}" if cls is not None else callback

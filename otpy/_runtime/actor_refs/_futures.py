@@ -2,13 +2,13 @@
 
 import threading
 from collections.abc import Callable, Generator
-from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pykka
 
 from otpy._runtime._current import THREAD, running_loop, sync_code
-from otpy._runtime._wakeups import Wakeup
+from otpy._runtime._wakeups import Wakeup, finish_from_thread
 from otpy._runtime.actor_refs._sending import sender
 from otpy._runtime.offload import wait_until
 from otpy._system.thread_locks import RLock
@@ -95,15 +95,7 @@ class AwaitableFuture(pykka.ThreadingFuture[Any]):
                     return False
             return True
         settled = loop.create_future()
-
-        def finish() -> None:
-            if not settled.done():
-                settled.set_result(None)
-
-        def wake() -> None:
-            with suppress(RuntimeError):  # the loop is closed, so no task waits any more
-                loop.call_soon_threadsafe(finish)
-
+        wake = partial(finish_from_thread, settled)
         self._when_settled(wake)
         try:
             yield from settled
