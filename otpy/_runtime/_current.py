@@ -198,7 +198,6 @@ def forked_from(node: str) -> NodeForked:
 
 
 def running_task() -> "asyncio.Task[Any] | None":
-    """Return the asyncio task that runs on this thread, or None."""
     loop = running_loop()
     if loop is None:
         return None
@@ -207,7 +206,6 @@ def running_task() -> "asyncio.Task[Any] | None":
 
 
 def is_cancelled(error: BaseException) -> bool:
-    """Return whether an exception is asyncio's ``CancelledError``."""
     return isinstance(error, getattr(MODULES.get("asyncio.exceptions"), "CancelledError", ()))
 
 

@@ -115,7 +115,6 @@ def default_or_none() -> Node | None:
 
 
 def set_default_node(node: Node | None) -> None:
-    """Set or, with None, remove the default node."""
     global _node
     with _lock:
         _node = node

@@ -16,5 +16,4 @@ def mark_test_program() -> None:
 
 
 def is_test_program() -> bool:
-    """Return whether this OS process has the mark."""
     return os.environ.get(VARIABLE) == str(os.getpid())

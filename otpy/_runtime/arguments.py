@@ -119,13 +119,11 @@ def check_key(what: str, key: object) -> None:
 
 
 def check_flag(what: str, value: object) -> None:
-    """Raise ``BadArgument`` unless ``value`` is a bool."""
     if not isinstance(value, bool):
         raise BadArgument(f"{what}={shown(value)}; expected True or False")
 
 
 def check_function(what: str, fn: object) -> None:
-    """Raise ``BadArgument`` unless ``fn`` can be called."""
     if not callable(fn):
         raise BadArgument(f"{what}({shown(fn)}): expected a function")
 

@@ -141,7 +141,6 @@ class NodeMonitors:
         self.ended: dict[str, dict[Pid, list[int]]] = {}  # the monitors of sessions that are over
 
     def add(self, peer: str, pid: Pid, number: int) -> None:
-        """Add a monitor of ``peer`` for ``pid``."""
         with self.lock:
             self.table.setdefault(peer, {}).setdefault(pid, []).append(number)
 

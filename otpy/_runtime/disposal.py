@@ -19,8 +19,8 @@ from otpy.terms.values import is_exactly
 
 PLAIN = frozenset((int, float, bool, str, bytes, type(None), Pid, Ref))  # without a destructor
 IDLE_TIMEOUT = 0.2  # seconds after which an idle thread ends
-LET_GO = 0.01  # seconds in which the functions that dropped a value return, with their references
-LET_GO_AT_END = 0.001  # the same when the node has stopped, so that its threads end soon
+RELEASE_DELAY = 0.01  # seconds for the functions that dropped a value to return
+LAST_RELEASE_DELAY = 0.001  # the same after the node has stopped, so that its threads end soon
 HOLD_LIMIT = 1.0  # seconds for which a destructor may hold up the objects behind it
 
 
@@ -91,8 +91,8 @@ class Disposal:
                     values.append(self._values.get_nowait())
                 except queue.Empty:  # another thread has taken it
                     break
-            if self._stopped.wait(LET_GO):
-                time.sleep(LET_GO_AT_END)
+            if self._stopped.wait(RELEASE_DELAY):
+                time.sleep(LAST_RELEASE_DELAY)
             self._ready.extend(values)
             values.clear()
             self._free_ready()

@@ -42,7 +42,6 @@ class KeptEvent(NamedTuple):
     size: int
 
     def as_dict(self) -> dict[str, Any]:
-        """Return the event as a dict, which can go into JSON."""
         return {"at": self.at, "number": self.number, "event": self.event, "data": self.data}
 
 
@@ -57,7 +56,6 @@ class LateEvent(NamedTuple):
     size: int
 
     def built(self) -> KeptEvent:
-        """Return the event with its data."""
         plain, size = plain_data(self.make(*self.parts))
         return KeptEvent(self.at, self.number, self.event, plain, size)
 
@@ -79,7 +77,6 @@ class EventHistory:
         self._waiting: list[threading.Event] = []  # one for each thread that waits for an event
 
     def add(self, event: str, data: dict[str, Any]) -> None:
-        """Keep an event."""
         plain, size = plain_data(data)
         size += len(event)
         with self._lock:
@@ -147,7 +144,7 @@ class Events:
 
     def __init__(self, node: str = "", wall: Callable[[], float] = clocks.unix_time) -> None:
         self.handlers: Table = {}
-        self.of_kept: Table = {}  # handlers of kept events only
+        self.kept_handlers: Table = {}  # handlers of kept events only
         self.handler_thread = HandlerThread(f"otpy-telemetry-{node}")
         self.kept = EventHistory(wall)
 
@@ -157,12 +154,12 @@ class Events:
         ``often=False`` leaves out those that are not kept because they may happen often, such as
         the first starts of a dynamic supervisor's children. They are not even built then.
         """
-        table = self.handlers if often else self.of_kept
+        table = self.handlers if often else self.kept_handlers
         table.setdefault(event, {})[handler_id] = handler
 
     def detach(self, handler_id: str) -> None:
         """Remove a handler from all events."""
-        for handlers in [*self.handlers.values(), *self.of_kept.values()]:
+        for handlers in [*self.handlers.values(), *self.kept_handlers.values()]:
             handlers.pop(handler_id, None)
 
     def emit(self, event: str, **data: Any) -> None:
@@ -175,14 +172,14 @@ class Events:
         It may take longer than what the event is about, such as the start of a process. ``parts``
         must be small and must not change.
         """
-        if self.handlers.get(event) or self.of_kept.get(event):
+        if self.handlers.get(event) or self.kept_handlers.get(event):
             self._emit(event, make(*parts))
         else:
             self.kept.add_late(event, make, parts)
 
     def _emit(self, event: str, data: dict[str, Any]) -> None:
         self.kept.add(event, data)
-        for table in (self.handlers, self.of_kept):
+        for table in (self.handlers, self.kept_handlers):
             if table.get(event):
                 self._call_handlers(table, event, data)
 

@@ -95,7 +95,6 @@ def scoped[T](node: "Node", work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
 
 
 async def in_scope[T](framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
-    """Await ``work()`` in a scope of the framework."""
     async with framework.scope():
         return await work()
 

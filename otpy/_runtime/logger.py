@@ -148,31 +148,24 @@ class Logger:
             return False
 
     def debug(self, message: str, *args: Any, **options: Any) -> None:
-        """Log at level debug."""
         self._log(logging.DEBUG, message, args, **options)
 
     def info(self, message: str, *args: Any, **options: Any) -> None:
-        """Log at level info."""
         self._log(logging.INFO, message, args, **options)
 
     def warning(self, message: str, *args: Any, **options: Any) -> None:
-        """Log at level warning."""
         self._log(logging.WARNING, message, args, **options)
 
     def error(self, message: str, *args: Any, **options: Any) -> None:
-        """Log at level error."""
         self._log(logging.ERROR, message, args, **options)
 
     def critical(self, message: str, *args: Any, **options: Any) -> None:
-        """Log at level critical."""
         self._log(logging.CRITICAL, message, args, **options)
 
     def exception(self, message: str, *args: Any, **options: Any) -> None:
-        """Log at level error, with the exception that is being handled."""
         self._log(logging.ERROR, message, args, exc_info=True, **options)
 
     def log(self, level: int, message: str, *args: Any, **options: Any) -> None:
-        """Log at any level."""
         self._log(level, message, args, **options)
 
     @uninterrupted
@@ -242,7 +235,6 @@ def _failed(record: logging.LogRecord) -> None:
 
 
 def logger(name: str) -> Logger:
-    """Return the logger of that name, for otpy's own use."""
     _NAMES.add(name)
     return Logger(name)
 

@@ -25,7 +25,6 @@ class Mark:
         return function
 
     def is_on(self, frame: FrameType) -> bool:
-        """Return whether the frame runs a marked function."""
         return id(frame.f_code) in self.functions
 
 

@@ -45,7 +45,6 @@ class LocalNames:
                 raise NameTaken(f"the name {shown(name)} belongs to {holder!r} already")
 
     def release(self, name: str, pid: Pid) -> None:
-        """Release the name if ``pid`` holds it."""
         with self.lock:
             if self.table.get(name) == pid:
                 del self.table[name]
@@ -76,7 +75,6 @@ class LocalNames:
                 proc.name = None
 
     def whereis(self, name: object) -> Pid | None:
-        """Return the pid that holds the name, or None."""
         return self.table.get(local_key(name))
 
 

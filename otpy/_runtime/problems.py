@@ -127,7 +127,6 @@ class Problem:
 
     @property
     def is_abandoned(self) -> bool:
-        """True if the process that owns the problem has ended."""
         return self.owner is not None and self.owner not in self.node.procs
 
 

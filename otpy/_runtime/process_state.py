@@ -368,8 +368,7 @@ class Monitor(msgspec.Struct, eq=False):
             holder.monitors = {}
         holder.monitors[ref] = self
 
-    def taken_back(self, holder: Pid, ref: Ref) -> Signal:
-        """Return the signal by which ``holder`` cancels this monitor."""
+    def cancel_signal(self, holder: Pid, ref: Ref) -> Signal:
         return DemonitorSignal(holder, self.target, ref)
 
 
@@ -389,7 +388,7 @@ class SpawnRequest(Monitor):
 class CallRequest(Monitor):
     """A call whose answer arrives as a message; it is kept among the monitors until then."""
 
-    def taken_back(self, holder: Pid, ref: Ref) -> Signal:
+    def cancel_signal(self, holder: Pid, ref: Ref) -> Signal:
         return CancelCallSignal(holder, self.target, ref)
 
 
@@ -707,11 +706,9 @@ class Process:
     # Transitions; all are called by the owner.
 
     def raise_dead(self) -> NoReturn:
-        """Raise ``ProcessExit`` to end the body of a dead process."""
         raise ProcessExit(self.reason)
 
     def append(self, item: Any) -> None:
-        """Append one item to the mailbox."""
         if self.answers is not None:
             if self.mailbox:
                 self.answers.unread += 1
@@ -766,7 +763,7 @@ class Process:
         if not self.alive:
             if (work := self.ending.work) is None:
                 return absent(signal, NOPROC)
-            if type(signal) not in _TIES:
+            if type(signal) not in _LINGERING_SIGNALS:
                 return self._apply_lingering(signal, work)
         return _HANDLERS[type(signal)](self, signal)
 
@@ -1138,7 +1135,9 @@ class Process:
                 for ref, (holder, _) in self.monitored_by.items()
             )
         if self.monitors:
-            effects.extend(monitor.taken_back(pid, ref) for ref, monitor in self.monitors.items())
+            effects.extend(
+                monitor.cancel_signal(pid, ref) for ref, monitor in self.monitors.items()
+            )
         self.links = self.unlinking = self.monitored_by = self.monitors = self.aliases = None
         return effects
 
@@ -1172,7 +1171,6 @@ class Process:
 
 
 def is_task(proc: Process) -> "TypeGuard[TaskProcess]":
-    """Return whether a process is a task of an event loop."""
     return proc.is_task
 
 
@@ -1230,6 +1228,6 @@ _HANDLERS: dict[type, Callable[[Process, Any], Effects]] = {
     Overflowed: Process._on_overflowed,
 }
 # The signals that a lingering process still handles: they change which processes its end notifies.
-_TIES = frozenset(
+_LINGERING_SIGNALS = frozenset(
     (MonitorSignal, DemonitorSignal, LinkSignal, UnlinkSignal, UnlinkAckSignal, NodeGone)
 )

@@ -81,7 +81,6 @@ class RemoteLimits:
         return sent is not None and sent.get(dest, 0) is not None
 
     def is_full(self, dest: Any) -> bool:
-        """Return whether a message to ``dest`` would have to wait."""
         credit = self.credits.get(dest)
         return credit is not None and credit.left <= 0 and not self._is_overdue(credit)
 
@@ -250,7 +249,6 @@ class RemoteLimits:
         self._noted(peer)
 
     def handle(self, signal: Message) -> None:
-        """Handle a message of another node's ``RemoteLimits``."""
         sender = signal.sender
         match signal.body:
             case (str("limits"), _, _):

@@ -418,7 +418,6 @@ def _about_crash(
     kind: type | None,
     causes: list[str],
 ) -> dict[str, Any]:
-    """Return the data of a ``process_crashed`` event."""
     return {
         "pid": pid_text(pid),
         "name": name_text(name),

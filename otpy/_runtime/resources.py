@@ -142,7 +142,6 @@ async def close_in_task(proc: "TaskProcess", owned: OwnedResource) -> None:
 
 
 def report(proc: "Process", owned: OwnedResource, error: BaseException) -> None:
-    """Log that a resource could not be closed."""
     CLOSE_LOG.error(
         "%r, which belonged to %r, could not be closed",
         owned.resource,

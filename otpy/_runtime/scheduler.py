@@ -354,7 +354,6 @@ class Scheduler:
             return False
 
     def wakeup(self) -> None:
-        """Wake the thread if it sleeps."""
         if self._sleeping:
             # A signal handler may interrupt this before ``wake``. If it waits, it calls ``wake``
             # first.
@@ -386,7 +385,6 @@ class Scheduler:
     # Called on this thread only.
 
     def set_poller(self, poller: Poller) -> None:
-        """Use ``poller`` as the poller from now on."""
         self.poller = poller
 
     @property

@@ -23,9 +23,10 @@ CO_VARARGS = 0x04  # as in ``inspect``, whose import would slow down the start o
 # The functions of ``signal`` try to turn each handler into an enum, which takes ten times as long.
 _get_handler: Callable[[int], Any] = vars(_signal)["getsignal"]
 _set_handler: Callable[[int, Any], Any] = vars(_signal)["signal"]
-WITHOUT_WAITS = frozenset(
+# The signal handlers of these packages never wait for an answer from otpy.
+HARMLESS_PACKAGES = frozenset(
     ("asyncio", "gunicorn", "otpy", "pytest_timeout", "signal", "uvicorn")
-)  # packages
+)
 MAIN_THREAD = threading.main_thread().ident
 _SIGNALS = existing(
     "SIGINT", "SIGTERM", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGCHLD", "SIGQUIT", "SIGBREAK"
@@ -116,4 +117,4 @@ def _of_user(number: int, handler: Any) -> bool:
     if number == signal.SIGINT and _is_usual_for_ctrl_c(handler):
         return False  # see ``finish_first``
     module = getattr(handler, "__module__", None)
-    return not (isinstance(module, str) and module.partition(".")[0] in WITHOUT_WAITS)
+    return not (isinstance(module, str) and module.partition(".")[0] in HARMLESS_PACKAGES)

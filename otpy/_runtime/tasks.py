@@ -384,9 +384,9 @@ class TaskProcess(LockedProcess):
         if self._alarm is not None:
             self._alarm.cancel()
         left = max(0.0, deadline - self.node.clock.now())
-        self._alarm, self._due = call_later(self.node, self.loop, left, self._ring), deadline
+        self._alarm, self._due = call_later(self.node, self.loop, left, self._on_alarm), deadline
 
-    def _ring(self) -> None:
+    def _on_alarm(self) -> None:
         self._alarm, self._due = None, FOREVER
         self.check_wait()
 

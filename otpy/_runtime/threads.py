@@ -108,14 +108,12 @@ class LockedProcess(Process):
             self.take_reply(tag, ok, value)
 
     def send_lock_is_free(self) -> bool:
-        """Return whether no send of this process is under way."""
         free: bool = self.send_lock.acquire(blocking=False)
         if free:
             self.send_lock.release()
         return free
 
     def wait_for_sends(self) -> None:
-        """Wait until no send of this process is under way."""
         with self.send_lock:
             pass
 
@@ -565,7 +563,7 @@ class PooledProcess(ThreadProcess):
         self._context = contextvars.copy_context()
         self._context.run(TASK_PROCESS.set, None)  # it does not run in the task that starts it
         self._due.append(self._context)
-        self._employ()
+        self._submit_work()
 
     def runs_elsewhere(self) -> bool:
         return self.thread is not None and super().runs_elsewhere()
@@ -577,9 +575,9 @@ class PooledProcess(ThreadProcess):
             self.waiting = RUNNING
             try:
                 self._due.append(self._context)
-                self._employ()
+                self._submit_work()
             except BaseException:  # Ctrl-C, maybe before the pool got the job
-                self._employ()
+                self._submit_work()
                 raise
 
     def abandon(self) -> None:
@@ -591,7 +589,7 @@ class PooledProcess(ThreadProcess):
         if self._body_over is not None and self.thread is not threading.current_thread():
             self._body_over.wait(seconds)
 
-    def _employ(self) -> None:
+    def _submit_work(self) -> None:
         """Let a thread of the pool handle the pending items."""
         try:
             self.node.pool.submit(self._take_work)
@@ -599,7 +597,7 @@ class PooledProcess(ThreadProcess):
             if not self._started:
                 raise  # the process that starts it gets the error
             if self.node.state == "running":
-                self.node.timers.call_later(NO_THREAD_RETRY, self._employ)
+                self.node.timers.call_later(NO_THREAD_RETRY, self._submit_work)
 
     def _take_work(self) -> None:
         try:

@@ -119,7 +119,6 @@ class Timers:
         self.node.disposal.free(dropped)
 
     def fire(self, now: float) -> None:
-        """Run the timers that are due."""
         for timer in self.due(now):
             try:
                 if timer.action is not None:

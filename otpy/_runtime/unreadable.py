@@ -90,7 +90,6 @@ class Unread[K: Hashable]:
             self.report()
 
     def discard(self, item: K) -> None:
-        """Remove an item, if it waits."""
         with self._lock:
             why = self.causes.pop(item, None)
             if why is not None:

@@ -108,7 +108,6 @@ class View(DataClass, frozen=True):
 
 
 def put_together(node: str, answers: Answers) -> View:
-    """Return the view that the nodes' answers add up to."""
     answered = {name: view for name, view in sorted(answers.items()) if view is not None}
     hidden = {name for name, view in answered.items() if view.hidden}
     # A hidden connection of a visible node leads to a hidden node.

@@ -92,7 +92,6 @@ def make_folder(directory: Path, parents_mode: int = 0o777) -> None:
 
 
 def sync_file(descriptor: int) -> None:
-    """Sync an open file to the disk."""
     if sys.platform == "darwin":  # where ``fsync`` leaves the data in the cache of the drive
         import fcntl
 

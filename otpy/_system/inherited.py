@@ -22,7 +22,6 @@ def umask() -> int:
 
 
 def limits() -> Limits:
-    """Return all limits that this system has."""
     kinds = {kind for name, kind in vars(resource).items() if name.startswith("RLIMIT_")}
     return {kind: resource.getrlimit(kind) for kind in kinds}
 

@@ -66,7 +66,6 @@ def send_to_self(number: int) -> None:
 
 
 def process_exists(pid: int) -> bool:
-    """Return whether an OS process with that pid exists."""
     try:
         if sys.platform == "win32":  # where signal 0 is Ctrl-C
             import _winapi

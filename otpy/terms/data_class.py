@@ -35,7 +35,6 @@ def is_frozen(kind: type[Any]) -> bool:
 
 
 def is_frozen_instance(value: object) -> bool:
-    """Return whether a value is an instance of a frozen dataclass."""
     return bool(getattr(getattr(value, "__dataclass_params__", None), "frozen", False))
 
 

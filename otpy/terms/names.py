@@ -27,7 +27,6 @@ Quorum = int | list[str] | tuple[str, ...]
 
 
 def is_node_name(name: object) -> TypeGuard[str]:
-    """Return whether a value is valid as the name of a node."""
     return (
         isinstance(name, str)
         and 3 <= len(name) <= MAX_NAME

@@ -81,7 +81,6 @@ def reason_text(reason: Any, most: int = MAX_TEXT) -> str:
 
 
 def error_name(error: BaseException) -> str:
-    """Return the text for the class of an exception."""
     return class_name(type(error))
 
 

@@ -254,7 +254,7 @@ def in_handler(clean):
 def test_cleanup_that_is_under_way_is_finished(node, feed, place):
     def clean():
         feed.begins()
-        while not node.interruptions.covers(feed.pids[0]):
+        while not node.interruptions.has_armed(feed.pids[0]):
             feed.pause()
         feed.clean("cleanup")
 

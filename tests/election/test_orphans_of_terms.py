@@ -101,7 +101,7 @@ def problems(node):
 
 def pending_exits(node):
     watched = list(node.interruptions._watched.values())
-    return [one for one in watched if node.interruptions.covers(one.proc.pid)]
+    return [one for one in watched if node.interruptions.has_armed(one.proc.pid)]
 
 
 def elect_and_lose(job, child):

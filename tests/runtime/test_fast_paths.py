@@ -249,7 +249,7 @@ def test_the_fast_paths_do_what_the_plain_signals_do(cluster, mode):
         fast = transcripts(FAST)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Routing, "_sent_first", lambda *_: False)
-            patch.setattr(tasks, "_resume", tasks._finish)
+            patch.setattr(tasks, "_resume", tasks.finish_future)
             patch.setattr(_server_loop, "answer", plain_answer)
             patch.setattr(delivery, "answer", plain_answer)
             assert transcripts(PLAIN) == fast

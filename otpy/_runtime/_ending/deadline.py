@@ -99,12 +99,10 @@ class TreeTime(NamedTuple):
 
     @property
     def began(self) -> float:
-        """The beginning of the stop."""
         return min(limit.began for limit in self.limits)
 
     @property
     def until(self) -> float:
-        """The earliest deadline."""
         return min(limit.until for limit in self.limits)
 
     @property
@@ -307,7 +305,7 @@ class Deadline:
     def report_loss(
         self, log: Logger, text: str, level: int = logging.ERROR, killed: Pid | None = None
     ) -> None:
-        """Log that something was cut short or not saved. If the node stops, tell its host, too.
+        """Log that something was cut short or not saved. If the node stops, notify its host too.
 
         A kill takes effect later, so the next step of the stop may find the process and kill it
         again. That is no further loss.

@@ -138,14 +138,14 @@ class Deadlocks:
     def _end_cycles(self, root: Process, own_call: From | None) -> None:
         """End the waits of the children that ``root`` both holds up and waits for."""
         cut: set[Process] = set()
-        for child, call in self._held_up(root, own_call, forever=False).items():
+        for child, call in self._all_waiters(root, own_call, forever=False).items():
             if _may_be_interrupted(child) and self._awaits_end(root, child):
                 cut.add(child)
                 _report(child, root, call, "ends without finishing its callback")
                 child.submit(CutShort(child.pid))
         if own_call is not None and root.deadline is not None:
             return
-        for child, call in self._held_up(root, own_call, forever=True).items():
+        for child, call in self._all_waiters(root, own_call, forever=True).items():
             is_cut = child in cut or _may_be_interrupted(child)
             if call and not is_cut and self._awaits_end(root, child):
                 _report(child, root, call, 'gets the error "shutdown" instead of an answer')
@@ -159,7 +159,7 @@ class Deadlocks:
         pids = (proc.pid for proc in self.node.deadline.ancestry(child.pid))
         return any(pid == awaited or self._stoppers.get(pid) == root.pid for pid in pids)
 
-    def _held_up(
+    def _all_waiters(
         self, root: Process, own_call: From | None, forever: bool
     ) -> dict[Process, From | None]:
         """Return the processes that wait for ``root``, each with the first call on the way to it.

@@ -194,7 +194,7 @@ class Watched:
         return is_armed
 
     def give_up_if_idle(self) -> None:
-        # The second look proves that no item has come before the exit was in place.
+        # The second check proves that no item has come before the exit was in place.
         if self.is_idle() and self.arm(None) and self.is_idle():
             self.give_up(IS_IDLE)
 
@@ -220,7 +220,7 @@ class Watched:
         LOG.warning("The thread of process %s %s", self.name, text)
 
 
-Limiter = Callable[[Watched], None] | None  # sets the time to stop
+SetLimits = Callable[[Watched], None] | None
 
 
 def _may_stop_early(proc: ThreadProcess) -> bool:
@@ -246,14 +246,13 @@ class Interruptions:
             self._watch(proc, terms, SHUTDOWN, partial(self._limit, stopper, seconds))
 
     def watch_dead(self, proc: Process, terms: "list[Term]") -> None:
-        """Watch a process that has died in these terms."""
         self._watch(proc, terms, proc.reason, self._limit_of_dead)
 
     def watch_holder(self, term: "Term", reason: Any) -> None:
         """Watch the present callback of a holder that has lost its name."""
         self._watch(term.holder, [term], reason, None)
 
-    def _watch(self, proc: Process, terms: "list[Term]", reason: Any, limit: Limiter) -> None:
+    def _watch(self, proc: Process, terms: "list[Term]", reason: Any, limit: SetLimits) -> None:
         node = self._node
         if node.watchdog is None or not isinstance(proc, ThreadProcess) or proc.os_process:
             return
@@ -262,7 +261,7 @@ class Interruptions:
             watched = Watched(proc, terms, ThreadExit(proc, reason))
             node.kernel.post(None, partial(self._add, watched, limit))
 
-    def _add(self, new: Watched, limit: Limiter) -> None:
+    def _add(self, new: Watched, limit: SetLimits) -> None:
         watched = self._watched.setdefault(new.proc.pid, new)
         if limit is not None and watched.loops_until == inf:
             watched.is_ending = True
@@ -291,13 +290,13 @@ class Interruptions:
         else:
             self._node.timers.call_later(watched.check(), partial(self._check, watched))
 
-    def hasten(self, pid: Pid) -> None:
+    def interrupt_now(self, pid: Pid) -> None:
         """Interrupt a watched thread at once, because it has outlived its term."""
         if (watched := self._watched.get(pid)) is not None:
             watched.is_outlived = True
 
-    def covers(self, pid: Pid) -> bool:
-        """Return whether a thread has got its exit from here."""
+    def has_armed(self, pid: Pid) -> bool:
+        """Return whether a thread already has a pending exit, so that it needs no second one."""
         watched = self._watched.get(pid)
         return watched is not None and watched.armed_at < inf
 

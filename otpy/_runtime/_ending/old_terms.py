@@ -55,7 +55,6 @@ class _Code(msgspec.Struct, eq=False):
 
     @property
     def level(self) -> int:
-        """The level of its problem."""
         is_harmless = self.outlived is not None and self.outlived.is_finished()
         return logging.WARNING if is_harmless else logging.ERROR
 
@@ -113,7 +112,7 @@ class OldTerms:
             elif now >= code.due:
                 code.outlived = next((one for one in code.terms if one.may_have_successor()), None)
             if not (code.outlived is None or code.outlived.is_finished() or code.proc.alive):
-                self._node.interruptions.hasten(code.proc.pid)
+                self._node.interruptions.interrupt_now(code.proc.pid)
         self._report(overdue)
 
     def _report(self, overdue: dict[str, list[_Code]]) -> None:

@@ -165,7 +165,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
     def _check(self, proc: "ThreadProcess", case: _Case, now: float) -> None:
         case.at = now + case.pause
         cpu = cpu_seconds(proc)
-        case.is_exempt = case.is_exempt or self._node.interruptions.covers(proc.pid)
+        case.is_exempt = case.is_exempt or self._node.interruptions.has_armed(proc.pid)
         if not case.is_reported:
             successors = self._successors(proc, case)
             if case.names and not successors and now - case.died < SUCCESSOR_TIMEOUT:

@@ -73,26 +73,26 @@ class WorkOver(msgspec.Struct, frozen=True, gc=False):
 class LingeringWork:
     """The processes and pool calls whose code still runs for one dead process, the holder."""
 
-    __slots__ = ("_lock", "_who", "holder", "names")
+    __slots__ = ("_entries", "_lock", "holder", "names")
 
     def __init__(self, holder: "Process", names: Sequence[Any] = ()) -> None:
         self.holder = holder
         self.names = list(names)  # the cluster-wide names that stay taken until the work ends
         self._lock = RLock()  # a leaf: no other lock is taken under it
-        self._who: set[Any] = set()
+        self._entries: set[Any] = set()
 
     def __bool__(self) -> bool:
-        return bool(self._who)
+        return bool(self._entries)
 
     def left(self) -> list[Any]:
         """Return the processes and pool calls that still run."""
         with self._lock:
-            return list(self._who)
+            return list(self._entries)
 
-    def add(self, who: Any) -> None:
+    def add(self, entry: Any) -> None:
         """Add a term, a pool call by its number, or the holder itself by its pid."""
         with self._lock:
-            self._who.add(who)
+            self._entries.add(entry)
 
     def add_process(self, proc: "Process") -> None:
         """Add a process that ends with the holder, or an orphan that descends from the holder."""
@@ -105,20 +105,20 @@ class LingeringWork:
         if proc.body_over:
             self.discard(proc.pid)
 
-    def discard(self, who: Any) -> bool:
+    def discard(self, entry: Any) -> bool:
         """Remove an entry; return whether it was the last one."""
         with self._lock:
-            if who not in self._who:
+            if entry not in self._entries:
                 return False
-            self._who.discard(who)
-            return not self._who
+            self._entries.discard(entry)
+            return not self._entries
 
-    def over(self, who: Any) -> None:
+    def over(self, entry: Any) -> None:
         """Remove an entry, and notify the holder if it was the last one.
 
         The caller must not hold any process's lock.
         """
-        if self.discard(who):
+        if self.discard(entry):
             self.holder.submit(WorkOver(self.holder.pid))
 
     def add_dependents(self, dead: "Process", effects: list[Signal]) -> None:
@@ -142,7 +142,7 @@ class LingeringWork:
         self.holder.node.timers.call_later(self.holder.node.orphan_grace, self._grace_over)
 
     def _grace_over(self) -> None:
-        if any(getattr(who, "time_to_leave", 0) for who in self.left()):
+        if any(getattr(entry, "time_to_leave", 0) for entry in self.left()):
             # An OS process still has time left to stop. Keep waiting, because unlike a thread, it
             # can be killed when that time is up. The jobs of a term have a limit of their own, too.
             self.begin_grace()
@@ -158,8 +158,8 @@ class LingeringWork:
             if holder.ending.work is None:
                 return
             effects = holder.announce()
-        for who in self.left():
-            node.orphans.names_released(holder.pid, who, self.names)
+        for entry in self.left():
+            node.orphans.names_released(holder.pid, entry, self.names)
         if holder.sched is None:
             node.delivery.emit_after_sends(cast("Any", holder), effects)
         else:
@@ -173,9 +173,9 @@ def linger(dead: "Process", effects: list[Signal], is_kill: bool) -> bool:
     other process then also waits for this process's code.
     """
     # Code that is waiting inside otpy does not count as running, because it will only unwind.
-    is_in_code = dead.runs_elsewhere()
+    is_running = dead.runs_elsewhere()
     pool_call = dead.offload_tag if dead.offload_tag == dead.call_tag else 0
-    may_have_work = is_in_code or pool_call or dead.links or dead.node.orphans
+    may_have_work = is_running or pool_call or dead.links or dead.node.orphans
     names = dead.node.cluster_names(dead.pid) if may_have_work else []
     innermost = dead.term
     terms = [one for one in innermost.held_by(dead) if one.close()] if innermost else ()
@@ -189,7 +189,7 @@ def linger(dead: "Process", effects: list[Signal], is_kill: bool) -> bool:
         if pool_call:
             work.add(pool_call)
     if own is not None:
-        if is_in_code:
+        if is_running:
             own.add(dead.pid)
         for term in terms:
             own.add(term)

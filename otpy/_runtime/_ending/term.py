@@ -279,7 +279,7 @@ class Term:
         self.holder.node.kernel.post(None, _EndOfMembers(self, done).begin)
 
     def hurry(self) -> None:
-        """See to it that no member blocks for long after a loss, even if the holder is busy."""
+        """End the members that block soon after a lost term, even if the holder is busy."""
         node = self.holder.node
         if not node.simulated:
             node.timers.call_later(REACTION_TIME, self._end_blocking_members)
@@ -287,21 +287,21 @@ class Term:
     def _end_blocking_members(self) -> None:
         if not (self.holder.alive and self.members and self.has_rival()):
             return
-        if not any(map(_blocks, self._everybody())):
+        if not any(map(_blocks, self._nested_members())):
             self.hurry()
             return
         self.close()
-        self.part()
+        self.unlink_members()
         for proc, starter in self.members.copy().items():
             if starter is self.holder and proc.ending.phase == "running":
                 _signal(starter, proc)
 
-    def _everybody(self) -> Iterator[Process]:
+    def _nested_members(self) -> Iterator[Process]:
         """Yield the members, and those of the terms that they hold."""
         for proc in self.members.copy():
             yield proc
             for term in proc.term.held_by(proc) if proc.term is not None else ():
-                yield from term._everybody()
+                yield from term._nested_members()
 
     def kill(self) -> None:
         """Kill the members, because their time has expired. The holder gets no exit signal."""
@@ -311,11 +311,11 @@ class Term:
             pids = ", ".join(repr(proc.pid) for proc in living[:10])
             text = f"killed what still ran after the term of {shown(self.name)}: {pids}"
             self.holder.node.deadline.report_loss(LOG, text, WARNING)
-        self.part()
+        self.unlink_members()
         for proc in living:
             proc.submit(ExitSignal(self.holder.pid, proc.pid, KILL, False))
 
-    def part(self) -> None:
+    def unlink_members(self) -> None:
         """Remove the holder's end of its links to the members, and end the tasks on other nodes."""
         holder = self.holder
         elsewhere, self.elsewhere = self.elsewhere, {}
@@ -327,22 +327,19 @@ class Term:
 
 
 def may_work(proc: Process) -> bool:
-    """Return whether all terms in which a process works are valid."""
     return all(term.is_valid() for term in outwards(proc.term))
 
 
 def has_lost_term(proc: Process) -> bool:
-    """Return whether one of the terms in which a process works is lost."""
     return any(term.is_lost() for term in outwards(proc.term))
 
 
 def has_lost_lease(proc: Process) -> bool:
-    """Return whether one of the terms in which a process works has lost its lease."""
     return any(term.is_leased and term.is_lost() for term in outwards(proc.term))
 
 
 def is_task_stopped() -> bool:
-    """Return whether this thread runs a plain function of a term that has been told to end.
+    """Return whether this thread runs a plain function of a term that has been asked to end.
 
     Nothing can stop such a function but a lease that is no longer valid for it.
     """
@@ -410,7 +407,7 @@ class _EndOfMembers:
     def begin(self) -> None:
         """Notify the members of the holder's death, which all others learn only after their end."""
         term, holder = self.term, self.term.holder
-        term.part()
+        term.unlink_members()
         if term.is_finished():
             self.signalled.update(filter(None, map(self.node.procs.get, term.last_tasks)))
         if not holder.alive:

@@ -46,7 +46,7 @@ class Prompts:
 
     def __init__(self) -> None:
         self.threads: set[int] = set()  # the ids of the threads at a prompt in the latest scan
-        self.looked_at = -inf
+        self.scanned_at = -inf
         self.seen_at = -inf
         # The state of debugpy, and when a pause was last noticed. They are assigned together,
         # because debugpy may suspend a thread between any two lines.
@@ -61,9 +61,9 @@ def is_prompt_open(node: "Node") -> bool:
     if node.simulated or "pdb" not in sys.modules:
         return False
     prompts, now = node.own(Prompts), node.clock.now()
-    if now - prompts.looked_at >= POLL_INTERVAL:
+    if now - prompts.scanned_at >= POLL_INTERVAL:
         prompts.threads = _threads_at_prompt()
-        prompts.looked_at = now
+        prompts.scanned_at = now
     if prompts.threads <= {threading.get_ident()}:
         return False
     prompts.seen_at = now

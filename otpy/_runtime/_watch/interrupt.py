@@ -30,7 +30,7 @@ from otpy._runtime.marks import begins_process, expects_exit, uninterrupted
 from otpy._runtime.reports import function_name, server_class, user_function
 from otpy._runtime.source_lines import OTPY
 from otpy._system.gil import IS_FREE_THREADED
-from otpy.terms.errors import Interruption
+from otpy.terms.errors import Interruption, ProcessExit
 
 if TYPE_CHECKING:
     from otpy._runtime.process_state import Process
@@ -87,6 +87,8 @@ INTERRUPT_INTERVAL = 0.002  # seconds between attempts to end a process
 MONITORING = sys.monitoring
 EVENTS = MONITORING.events
 TOOLS = (4, 3)  # ids that Python reserves for no kind of tool
+# An ``Interruption`` that tracebacks show under the documented name.
+NamedAsExit = type(ProcessExit.__name__, (Interruption,), {"__module__": ProcessExit.__module__})
 
 
 def frames_of(thread: threading.Thread | None) -> list[FrameType]:
@@ -300,7 +302,7 @@ class PendingExit:
         # A new thread may have the id of one that has ended.
         if self.target.thread is threading.current_thread() and may_end(outwards(frame)):
             self.is_raised = True
-            raise Interruption(self.reason)
+            raise NamedAsExit(self.reason)
 
 
 def _places_of(code: CodeType) -> frozenset[int]:
@@ -415,7 +417,6 @@ class Interrupter:
         return self._pending.is_raised
 
     def cancel(self) -> None:
-        """Stop watching and release the tool id."""
         if self._pending is not None:
             self._exits.cancel(self._pending)
             self._pending = None

@@ -48,7 +48,6 @@ def stack_of_coroutine(coro: Any) -> list[FrameType]:
 
 
 def variable(frame: FrameType, name: str) -> Any:
-    """Return the value of a function's local variable, or None."""
     values = _read(map(frame.f_locals.get, [name]))
     return values[0] if values else None
 

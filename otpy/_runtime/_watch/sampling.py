@@ -112,7 +112,6 @@ class Sampling:
         queued: Mapping[Pid, int],
         cpu: Mapping[tuple[Pid, int | None], float],
     ) -> None:
-        """Add a process to what was found."""
         pid, waiting = proc.pid, queue_length(proc)
         handled, proc.counted = proc.handled - proc.counted, proc.handled
         ran: float | None = busy.get(pid, 0.0)

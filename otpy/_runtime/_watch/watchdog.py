@@ -116,11 +116,9 @@ class Watchdog:
             raise BadArgument(f"green_limit={shown(green_limit)}; expected seconds, more than 0")
 
     def start(self) -> None:
-        """Start the thread."""
         start_thread(self._thread)
 
     def stop(self, timeout: float) -> None:
-        """End the thread."""
         self._stopping = True
         self._wakeup()
         if self._thread.is_alive() and self._thread is not threading.current_thread():
@@ -199,7 +197,8 @@ class Watchdog:
             self.sampling.busy[proc.pid] += min(passed, 2 * CHECK_INTERVAL)
         if turn != watch.turn or proc is None:
             moved = turn != watch.turn
-            self._let_go(watch, now)
+            watch.interrupter.cancel()
+            self._report_released(watch, now)
             watch.begin(turn, now)
             return CHECK_INTERVAL if moved or not sched.sleeping else 0.0
         watch.held += min(passed, 2 * CHECK_INTERVAL)
@@ -233,8 +232,7 @@ class Watchdog:
         watch.proc, watch.report = proc, report
         self._report(logging.WARNING, HELD, report)
 
-    def _let_go(self, watch: _Watch, now: float) -> None:
-        watch.interrupter.cancel()
+    def _report_released(self, watch: _Watch, now: float) -> None:
         proc, named = watch.proc, watch.report
         if proc is None or named is None:
             return

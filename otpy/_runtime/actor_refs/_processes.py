@@ -156,7 +156,6 @@ class Inbox:
         raise TypeError(f"only {self.pid!r} itself takes from its mailbox")
 
     def empty(self) -> bool:
-        """Return whether the mailbox is empty."""
         proc = self.node.procs.get(self.pid)
         return proc is None or not proc.mailbox
 
