@@ -337,7 +337,7 @@ def test_a_graceful_stop_lets_a_listener_handle_the_item_that_it_takes(node, fee
             handle(item)
 
     def send_late():
-        eventually(partial(node.interruptions.covers, feed.pids[0]), timeout=LONG)
+        eventually(partial(node.interruptions.has_armed, feed.pids[0]), timeout=LONG)
         feed.items.put("ab")
         feed.items.put("cd")
 
