@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy._behaviours._machines.supervision import Child, Dynamic, DynamicStep, StartChild
+from otpy._behaviours._machines.supervision import Child, Dynamic, StartChild, Step
 from otpy.terms.pid import Pid
 from tests.behaviours.pure.supervisors import CONFLICT
 
@@ -28,14 +28,14 @@ class KeepsWhoWantsNoProcess(Dynamic):
 
 
 class FailedStartsAreFree(Dynamic):
-    def retry(self, child: Child, now: float, *more: float) -> list[DynamicStep]:
+    def retry(self, child: Child, now: float, *more: float) -> list[Step]:
         if child.restarting:
             self.recent.clear()
         return super().retry(child, now, *more)
 
 
 class DemotionsCount(Dynamic):
-    def exited(self, pid: Pid, reason: Any, now: float) -> list[DynamicStep]:
+    def exited(self, pid: Pid, reason: Any, now: float) -> list[Step]:
         return super().exited(pid, "boom" if reason == CONFLICT else reason, now)
 
 
@@ -46,7 +46,7 @@ class KeepsTemporaryChildren(Dynamic):
 
 
 class NeverGivesUp(Dynamic):
-    def retry(self, child: Child, now: float, *more: float) -> list[DynamicStep]:
+    def retry(self, child: Child, now: float, *more: float) -> list[Step]:
         return [StartChild(child)]
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import Phase, find, given, settings
 from hypothesis import strategies as st
 
-from otpy._behaviours._machines.supervision import Child, Dynamic, DynamicStep, Shutdown, StartChild
+from otpy._behaviours._machines.supervision import Child, Dynamic, Shutdown, StartChild, Step
 from otpy.terms.pid import Pid
 from tests.behaviours.pure.dynamic_mistakes import MISTAKES
 from tests.behaviours.pure.supervisors import CONFLICT, CRASHES, ORDERLY, TOO_MANY
@@ -133,7 +133,7 @@ class Driven:
         if child is not None and child.restarting:
             self.perform(self.machine.retry(child, now), outcome)
 
-    def perform(self, steps: list[DynamicStep], outcome: str) -> None:
+    def perform(self, steps: list[Step], outcome: str) -> None:
         for step in steps:
             match step:
                 case Shutdown(why):
