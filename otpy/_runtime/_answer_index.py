@@ -17,6 +17,8 @@ from collections import deque
 from collections.abc import Collection, Iterable
 from typing import Any
 
+import msgspec
+
 from otpy._runtime.mailbox import newest
 from otpy._runtime.process_state import Process, Timed
 from otpy.terms.messages import Down, Exit, GroupJoin, GroupLeave, Response, SpawnReply
@@ -53,17 +55,14 @@ def is_answer(item: Any, keys: Collection[Key], types: tuple[type, ...]) -> bool
     return issubclass(type_of(message_of(item)), types) and key_of(item) in keys
 
 
-class Cursor:
+class Cursor(msgspec.Struct, eq=False):
     """How far earlier searches have found no answer with one of their keys.
 
     It makes a series of searches for many keys linear. It is valid until a key is added.
     """
 
-    __slots__ = ("numbering", "passed")
-
-    def __init__(self) -> None:
-        self.numbering: object = None  # that of the index to which ``passed`` refers
-        self.passed = 0
+    numbering: object = None  # that of the index to which ``passed`` refers
+    passed: int = 0
 
 
 class AnswerIndex:

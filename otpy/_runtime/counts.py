@@ -3,6 +3,8 @@
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
+import msgspec
+
 from otpy._runtime.mailbox import count_casts, count_messages
 from otpy._runtime.reports import class_of
 from otpy._system.thread_locks import RLock
@@ -36,13 +38,11 @@ class Dropped(NamedTuple):
         return Dropped(max(self) + max(other), casts)
 
 
-class Traffic:
+class Traffic(msgspec.Struct, eq=False):
     """The bytes that were sent to another node and received from it, without pings."""
 
-    __slots__ = ("received", "sent")
-
-    def __init__(self) -> None:
-        self.sent = self.received = 0
+    sent: int = 0
+    received: int = 0
 
 
 class Counts:

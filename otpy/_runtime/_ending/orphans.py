@@ -210,12 +210,12 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         if not frames:
             return  # it has just ended
         stack = shown_stack(frames)
-        both = "".join(
+        overlap = "".join(
             f"; {pid!r} has its name {name!r} now, so both may run"
             for name, pid in successors.items()
         )
         if free := [name for name in case.names if name not in successors]:
-            both += f"; its names {free!r} are free, so another process may run beside it"
+            overlap += f"; its names {free!r} are free, so another process may run beside it"
         report: dict[str, Any] = {
             "label": "orphan",
             "pid": proc.pid,
@@ -230,7 +230,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             proc.name or repr(proc.pid),
             seconds,
             shown_reason(proc.reason),
-            both,
+            overlap,
             "".join(stack).rstrip(),
             extra=with_report(report),
         )
