@@ -57,7 +57,7 @@ from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
 from otpy.aio import _run, receive, supervisor
-from otpy.asgi._layers import is_inner_layer, is_layer, is_same_layer
+from otpy.asgi._layers import InnerLayer, is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
 from otpy.terms.errors import (
@@ -446,7 +446,10 @@ class Lifespan:
 
     ``app.app = Auth(app.app)`` adds a middleware behind the outermost one. But a value that is an
     inner layer already, as in ``app.app = api``, stays on the wrapper, because requests would
-    otherwise skip the layers in between.
+    otherwise skip the layers in between. So does the value of a read-only attribute. If you then
+    write ``app.app = Auth(app.app)``, the new middleware goes directly in front of ``api``. For
+    that, each layer must have the next one as its ``app``. Otherwise the assignment raises
+    ``BadArgument``.
 
     If the web server runs no lifespan, the children do not start. The wrapper then logs an error.
 
@@ -458,8 +461,8 @@ class Lifespan:
     _was_of_app: Mapping[str, bool] = {}
     # The layers that assignments have replaced. A test may put one back, to remove its own layer.
     _replaced: tuple[object, ...] = ()
-    # The names under which assignments have left an inner layer on the wrapper.
-    _kept_layers: frozenset[str] = frozenset()
+    # The inner layers that assignments have left on the wrapper, by name.
+    _kept_layers: Mapping[str, InnerLayer] = {}
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -480,7 +483,8 @@ class Lifespan:
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name in self._kept_layers:
-            self._release_inner_layer(name, value)
+            self._replace_inner_layer(name, value)
+            return
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
         if not (is_of_app and self._set_on_app(name, value)):
             super().__setattr__(name, value)
@@ -493,7 +497,7 @@ class Lifespan:
                 return False
             is_undo = any(is_same_layer(value, one) for one in self._replaced)
             if not is_undo and is_inner_layer(value, old):
-                self._kept_layers |= {name}
+                self._kept_layers = {**self._kept_layers, name: InnerLayer(self._app, name, value)}
                 return False
             self._replaced = (*self._replaced, old)
         try:
@@ -502,8 +506,12 @@ class Lifespan:
             return False
         return True
 
-    def _release_inner_layer(self, name: str, value: Any) -> None:
-        """Let a name lead to the application again, unless ``value`` would then replace layers."""
+    def _replace_inner_layer(self, name: str, value: Any) -> None:
+        """Put a value in place of the inner layer that the wrapper has kept under this name."""
+        kept = self._kept_layers[name]
+        if kept.replace(value):
+            super().__setattr__(name, value)
+            return
         outer = getattr(self._app, name, None)
         is_safe = is_inner_layer(outer, value) or is_inner_layer(value, outer)
         if not (is_safe or is_same_layer(value, outer)):
@@ -512,6 +520,7 @@ class Lifespan:
                 f"would skip {shown(outer)}. Add your middleware before you assign the inner layer"
             )
         delattr(self, name)
+        setattr(self, name, value)
 
     def __delattr__(self, name: str) -> None:
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
@@ -519,8 +528,11 @@ class Lifespan:
             delattr(self._app, name)
         else:
             super().__delattr__(name)
-        self._was_of_app = {**self._was_of_app, name: is_of_app or name in self._kept_layers}
-        self._kept_layers -= {name}
+        others = dict(self._kept_layers)
+        if (kept := others.pop(name, None)) is not None:
+            kept.replace(kept.layer)  # a patch that ends must leave no layer behind
+            self._kept_layers = others
+        self._was_of_app = {**self._was_of_app, name: is_of_app or kept is not None}
 
     def _is_of_app(self, name: str) -> bool:
         """Return whether a name is a public attribute of the application and not the wrapper's."""

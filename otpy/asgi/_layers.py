@@ -3,10 +3,32 @@
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from types import FunctionType, MemberDescriptorType, MethodType
 from typing import Any
 
 MAX_LAYERS = 200  # callables that a search visits
+
+
+class InnerLayer:
+    """A layer that ``outer`` leads to, and the place where a middleware can go in front of it."""
+
+    def __init__(self, outer: object, name: str, layer: object) -> None:
+        self.layer = layer
+        self._name = name  # the attribute in which a layer has the next one
+        pairs = pairwise(_chain(outer, name))
+        self._before = next((before for before, one in pairs if one is layer), None)
+
+    def replace(self, value: object) -> bool:
+        """Put a value that leads to the layer into its place; return False if that is unsafe."""
+        chain = {id(one) for one in _chain(value, self._name)}
+        if self._before is None or id(self._before) in chain or id(self.layer) not in chain:
+            return False
+        try:
+            setattr(self._before, self._name, value)
+        except AttributeError:
+            return False
+        return True
 
 
 def is_inner_layer(value: object, outer: object) -> bool:
@@ -29,6 +51,14 @@ def is_layer(value: object) -> bool:
 def is_same_layer(one: object, other: object) -> bool:
     """Return whether two layers are the same, although each read of a method makes a new object."""
     return one is other or (isinstance(one, MethodType) and one == other)
+
+
+def _chain(layer: object, name: str) -> list[object]:
+    """Return a layer and those that follow it in the attribute ``name``."""
+    layers = [layer]
+    while len(layers) < MAX_LAYERS and (layer := getattr(layer, name, None)) is not None:
+        layers.append(layer)
+    return layers
 
 
 def _parts(layer: object) -> Iterator[Any]:

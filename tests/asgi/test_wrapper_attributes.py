@@ -1,6 +1,7 @@
 """``asgi.Lifespan`` shows the public attributes of its application, and keeps its own apart."""
 
 import copy
+import dataclasses
 import inspect
 from functools import partial
 from unittest import mock
@@ -264,15 +265,21 @@ def layers_of(layer):
     return [layer, *layers_of(layer.app)] if hasattr(layer, "app") else [layer]
 
 
-@pytest.mark.every_case
-@pytest.mark.parametrize("layer", [Middleware, function_middleware])
-def test_a_middleware_that_would_skip_layers_is_refused(app, layer):
-    outer = Middleware(hosts := layer(app))
+def test_a_middleware_around_an_inner_layer_loses_no_other(app, monkeypatch, caplog):
+    outer = Middleware(hosts := Middleware(app))
     wrapper = asgi.Lifespan(outer, [])
     wrapper.app = app
-    with pytest.raises(BadArgument, match="before you assign the inner layer"):
-        wrapper.app = Middleware(wrapper.app)
-    assert (outer.app, wrapper.app) == (hosts, app)
+    wrapper.app = auth = Middleware(wrapper.app)
+    assert layers_of(outer) == [outer, hosts, auth, app]
+    with monkeypatch.context() as patch:
+        patch.setattr(wrapper, "app", spy := Middleware(wrapper.app))
+        assert layers_of(outer) == [outer, hosts, spy, auth, app]
+    assert layers_of(outer) == [outer, hosts, auth, app]
+    with mock.patch.object(wrapper, "app", spy):
+        assert layers_of(outer) == [outer, hosts, spy, auth, app]
+    assert layers_of(outer) == [outer, hosts, auth, app]
+    assert wrapper.app is auth
+    assert not caplog.records
 
 
 @pytest.mark.every_case
@@ -292,12 +299,23 @@ def test_a_patch_with_an_inner_layer_leaves_no_trace(app, monkeypatch, caplog, t
     assert not caplog.records
 
 
-def test_a_middleware_around_the_layers_in_between_is_served(app):
+def test_a_middleware_that_was_added_during_a_patch_ends_with_it(app):
+    outer = Middleware(hosts := Middleware(app))
+    wrapper = asgi.Lifespan(outer, [])
+    with mock.patch.object(wrapper, "app", app):
+        wrapper.app = Middleware(wrapper.app)
+    assert layers_of(outer) == [outer, hosts, app]
+
+
+def test_a_router_over_the_layers_in_between_forms_no_cycle(app):
     outer = Middleware(hosts := Middleware(app))
     wrapper = asgi.Lifespan(outer, [])
     wrapper.app = app
-    wrapper.app = auth = Middleware(hosts)
-    assert layers_of(outer) == [outer, auth, hosts, app]
+    router = App()
+    router.routes = {"/": hosts}
+    with pytest.raises(BadArgument, match="before you assign the inner layer"):
+        wrapper.app = router
+    assert layers_of(outer) == [outer, hosts, app]
 
 
 def test_a_middleware_around_a_method_is_served_and_outlasts_a_patch():
@@ -314,6 +332,25 @@ def test_a_middleware_around_a_method_is_served_and_outlasts_a_patch():
     with mock.patch.object(wrapper, "asgi_app", Middleware(wrapper.asgi_app)):
         assert app.asgi_app.app is auth
     assert app.asgi_app is auth
+
+
+@dataclasses.dataclass(frozen=True)
+class FrozenMiddleware:
+    app: object
+
+    async def __call__(self, scope, receive, send):
+        await self.app(scope, receive, send)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("layer", [function_middleware, FrozenMiddleware])
+def test_a_middleware_that_cannot_be_put_in_between_is_refused(app, layer):
+    outer = Middleware(hosts := layer(app))
+    wrapper = asgi.Lifespan(outer, [])
+    wrapper.app = app
+    with pytest.raises(BadArgument, match="before you assign the inner layer"):
+        wrapper.app = Middleware(wrapper.app)
+    assert (outer.app, wrapper.app) == (hosts, app)
 
 
 def test_a_middleware_can_be_added_and_taken_out_again(app, monkeypatch):

@@ -59,8 +59,11 @@ def test_a_middleware_is_added_before_an_inner_layer_is_assigned(release):
             async def __call__(self, scope, receive, send):
                 await self.app(scope, receive, send)
 
+        def check_host(inner):
+            return lambda *request: inner(*request)
+
         api = Middleware(None)
-        app = asgi.Lifespan(Middleware(Middleware(api)), [])
+        app = asgi.Lifespan(Middleware(check_host(api)), [])
         {}
         {}
     """
