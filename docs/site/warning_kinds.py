@@ -86,6 +86,18 @@ WARNINGS: dict[str, Kind] = {
             "`django_db(transaction=True)`."
         ),
     ),
+    "replaced_saved_state": Kind(
+        loggers=("otpy.gen_server",),
+        quote="has called horde.handed_over() and returned another state",
+        cause=(
+            "`init` has read the saved or moved state with `horde.handed_over`, but has returned a "
+            "different state, which replaces it."
+        ),
+        remedy=(
+            "Unless this is a migration, return the state that you were given, as in "
+            "`Ok(horde.handed_over(default=[]))`."
+        ),
+    ),
     "slow_saves": Kind(
         loggers=("otpy.gen_server",),
         quote="gets calls faster than it can save their changes",

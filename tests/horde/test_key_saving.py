@@ -481,12 +481,11 @@ def restarted(s, key="ann"):
 
 
 @pytest.mark.parametrize("cls", [Greeting, Copying, Stamping, Unlocked])
-def test_the_log_names_each_key_whose_init_drops_the_state_that_it_has_read(shop, caplog, cls):
+def test_an_init_that_drops_the_state_that_it_has_read_gets_one_warning(shop, caplog, cls):
     s = shop(cls, hosts="a", store=URL)
     for key in range(3):
         restarted(s, key)
-    named = [f" {key} of the horde carts starts with another" in caplog.text for key in range(3)]
-    assert named == [cls is Greeting] * 3
+    assert caplog.text.count("handed_over() and returned another") == (cls is Greeting)
 
 
 @pytest.mark.parametrize(("cls", "writes"), [(Stamping, 2), (Copying, 1), (Unlocked, 1)])

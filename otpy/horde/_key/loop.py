@@ -70,9 +70,9 @@ TIME_AFTER_MOVE = 1.0
 CHECKED_STATES = 20  # after how many requests of each class a node test-encodes the state
 LONG_IDLE = 5  # warn if timers keep a key running for this many times its ``idle_timeout``
 REPLACED = (
-    "%s starts with another state than the saved or moved one, because its init has called "
-    "horde.handed_over() and returned another state. Unless this is a migration, return what "
-    "handed_over() has given you, as in Ok(horde.handed_over(default=[]))"
+    "{}.init has called horde.handed_over() and returned another state, which replaces the saved "
+    "or moved one. Unless this is a migration, return what handed_over() has given you, as in "
+    "Ok(horde.handed_over(default=[]))"
 )
 
 
@@ -199,7 +199,7 @@ class KeyLoop(ChildLoop):
         self.is_blank = not inherited
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
-            self._log_if_replaced(inherited[0])
+            self._warn_if_replaced(inherited[0])
         self._own_first_state(given, inherited)
         timeout = self.horde.key_options.idle_timeout
         if timeout is not None:
@@ -213,11 +213,12 @@ class KeyLoop(ChildLoop):
         if timeout is not None:
             self._note_timers()
 
-    def _log_if_replaced(self, given: Any) -> None:
+    def _warn_if_replaced(self, given: Any) -> None:
         with suppress(NotSendable):
             if self.state is given or encode_stored(self.state) == encode_stored(given):
                 return
-        LOG.warning(REPLACED, self.local.title)
+        text = REPLACED.format(class_name(self.child[0]))
+        warn_once(self.horde.node, "replaced_saved_state", text)
 
     def _own_first_state(self, given: Ok[Any], inherited: tuple[Any, ...]) -> None:
         """Make sure that the state belongs to this key alone, if it is saved."""

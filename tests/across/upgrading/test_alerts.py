@@ -16,7 +16,7 @@ ELSEWHERE = [
 GONE = (
     *("cron_outdated_node", "horde_outdated_node", "raft_member_outdated"),
     *("merged_saves", "unknown_fields", "unfenced_statement"),
-    *("replaced_saved_state", "unsearched_task_table", "unknown_cron_job"),
+    *("unsearched_task_table", "unknown_cron_job"),
 )
 SEARCHING = """
 import sys
