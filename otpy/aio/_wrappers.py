@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar, overload
 from otpy._behaviours._requests import Within
 from otpy._runtime.node import Node
 from otpy.aio import _run
+from otpy.aio._run import blocking
 from otpy.aio._stream import AsyncStream
 from otpy.task._stream import Stream
 
@@ -80,7 +81,7 @@ class Wrappers:
 
         @wraps(fn)
         async def awaitable(*args: P.args, **kwargs: P.kwargs) -> T:
-            return await _run.blocking(fn, *args, **kwargs)
+            return await blocking(fn, *args, **kwargs)
 
         return self._named(awaitable)
 
