@@ -47,7 +47,7 @@ def test_a_dead_node_leaves_nothing_behind_even_on_nodes_that_never_met_it(shop)
     sim.stop(B)
     sim.let_pass(ABSENCE_TIMEOUT + 2 * REMEMBERED_TIME)
     children = sim.children_of(C)
-    names = registry_server.find(sim.nodes[C], "users")[1].names
+    names = sim.call(C, registry_server.find, "users").names
     assert not children.entries
     assert not names.records
     assert {pid.node for pid in (*children.joined, *children.map.vector, *names.map.vector)} == {C}
