@@ -29,8 +29,8 @@ class JobCode(LingeringWork):
         self._listener = listener
         return bool(self)
 
-    def over(self, who: Any) -> None:
-        if self.discard(who) and (listener := self._listener) is not None:
+    def over(self, entry: Any) -> None:
+        if self.discard(entry) and (listener := self._listener) is not None:
             listener.submit(Message(listener.pid, listener.pid, (CODE_ENDED, self.claim)))
 
 
