@@ -138,9 +138,9 @@ def test_a_name_that_is_released_during_the_report_of_an_orphan_is_reported_too(
         begun.set()
         done.wait(60)
 
-    def report_and_release(proc, seconds, names, successors):
-        report(proc, seconds, names, successors)
-        if not names:
+    def report_and_release(proc, case, now, successors):
+        report(proc, case, now, successors)
+        if not case.names:
             node.orphans.names_released(proc.pid, proc.pid, ["witnessed"])
 
     monkeypatch.setattr(node.orphans, "_report", report_and_release)
