@@ -45,6 +45,8 @@ class Distance:
             return call
 
         monkeypatch.setattr(MemoryLedger, "transaction", counted)
+        # A server's driver sends a ``write`` with the next query, so it costs no trip.
+        monkeypatch.setattr(SqliteTransaction, "write", SqliteTransaction.change)
         for name in ("rows", "change"):
             monkeypatch.setattr(
                 SqliteTransaction, name, with_trip(getattr(SqliteTransaction, name))
