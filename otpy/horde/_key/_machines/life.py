@@ -320,7 +320,9 @@ class SavedLife(Life):
     @property
     def needs_snapshot(self) -> bool:
         """True if anything besides the state has changed since the latest snapshot."""
-        _, alarm, books = self.gate.latest()
+        gate = self.gate  # ``gate.latest`` is written out, because every read gets here
+        alarm = gate.unsaved[-1].alarm if gate.unsaved else gate.saved_alarm
+        books = gate.unsaved[-1].books if gate.unsaved else gate.saved_books
         is_same = self.alarm == alarm and self.books is books
         return not is_same or self.deletes_itself or bool(self.effects)
 
