@@ -2,19 +2,21 @@
 
 Releases before 1.0 have no underscore in paths such as ``otpy._runtime``. ``releases.unpack``
 copies this file beside such a release, as ``sitecustomize.py``. It changes no name in the release.
+
+It avoids ``pathlib``, whose imports would make the release's start look faster in a benchmark.
 """
 
 import importlib
+import os
 import sys
 from importlib.machinery import ModuleSpec
-from pathlib import Path
 
-HOME = Path(__file__).parent
+HOME = os.path.dirname(__file__)
 
 
 def exists(parts):
-    path = HOME.joinpath(*parts)
-    return path.is_dir() or path.with_suffix(".py").is_file()
+    path = os.path.join(HOME, *parts)
+    return os.path.isdir(path) or os.path.isfile(f"{path}.py")
 
 
 def released_path(name):
