@@ -120,6 +120,8 @@ def _without_collections_and_log():
     Store.reset()
     STARTED.clear()
     logging.disable()  # records hold exceptions
+    gc.collect()
+    gc.freeze()  # the node of an earlier test may become garbage only during this one
     gc.disable()
     yield
     gc.enable()
