@@ -75,10 +75,12 @@ class SqliteDatabase(SqliteFile, Database):
             ((finding,), *_) = made.rows("PRAGMA integrity_check(otpy_cron_slot)")
         if finding != "ok":
             self.close()  # so that the next attempt checks again
+            # If a page is unreadable, the dump ends with ROLLBACK, which would leave NEW empty.
             raise StoreRefused(
-                f"{self.path} is damaged ({finding}), so cron could repeat or miss a slot. Rebuild "
-                "it with `sqlite3 OLD .dump | sqlite3 NEW`. If you restore an older copy instead, "
-                "slots since then may run again, and newer stored entries are lost"
+                f"{self.path} is damaged ({finding}), so cron could repeat or miss a slot. Save "
+                "its readable rows with `sqlite3 OLD .dump | sed 's/^ROLLBACK;.*/COMMIT;/' | "
+                "sqlite3 NEW`. If you restore an older copy instead, slots since then may run "
+                "again, and newer stored entries are lost"
             )
 
     def exists(self) -> bool:

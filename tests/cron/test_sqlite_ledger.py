@@ -144,7 +144,7 @@ def test_a_changed_byte_in_a_row_is_refused(file, ledger):
     file.write_bytes(file.read_bytes().replace(b"abdone", b"acdone"))
     with closing(open_database(ledger)) as database:
         for _ in range(2):
-            with pytest.raises(StoreRefused, match=r"is damaged .* OLD \.dump"):
+            with pytest.raises(StoreRefused, match=r"is damaged .* OLD \.dump .*ROLLBACK.*COMMIT"):
                 database.open()
 
 
