@@ -57,8 +57,8 @@ class Peers:
         other, entry = min(self.shared.items())
         self.problem.report(
             f"{self.node.name}: {other} also has the cron entry {entry!r}, but uses another "
-            "ledger, so each slot runs on both nodes. If you are upgrading otpy or have just set "
-            "OTPY_CLUSTER, finish that deploy, which merges the hosts' files. Otherwise give all "
+            "ledger, so each slot runs on both nodes. If OTPY_CLUSTER names a database and a "
+            "deploy is under way, finish it, which merges the hosts' files. Otherwise give all "
             'nodes the same ledger, such as {"ledger": "postgresql://..."}; the stored entries, '
             "pauses and history of one that you give up are left behind. If a job is meant to run "
             "on each node, put the node's name into that of the entry",

@@ -66,7 +66,8 @@ def check_ticks(node: Node, kind: Any, name: Any, around: Term | None) -> None:
     if role.ignores_cluster:
         raise BadArgument(
             f"{subject}, but {node.name} was started without the value of OTPY_CLUSTER, so each "
-            'host would run it. Pass cluster=os.environ["OTPY_CLUSTER"] to start_node'
+            'host would run it. Pass cluster=os.environ["OTPY_CLUSTER"] to start_node. That is '
+            "another cluster, so first stop the nodes that run without it"
         )
     is_alone = node.router is None and "global" in node.name_services
     if is_alone and not (role.is_test or node.simulated):
