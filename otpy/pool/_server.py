@@ -354,7 +354,8 @@ class Pool(InternalServer[Dispatcher], green=False):
         proc = self.me.node.procs.get(worker.child.pid)  # type: ignore[arg-type]  # None: not found
         if proc is not None and worker.overdue:  # the answer may have come at the last moment
             process.exit(proc.pid, KILL)
-        is_alive, value = proc is not None and proc.alive and not worker.overdue, response.value
+        is_alive = proc is not None and proc.alive and not worker.overdue
+        value = response.value
         unseen = not response.ok and type(value) is Unhandled
         missed = job.probe is not None if job.from_ is None else unseen
         again = missed and not is_alive and not worker.overdue
