@@ -3,6 +3,9 @@
 An ordinary decorator hides an ``async def``. Only the result shows whether the decorator returns
 the coroutine or runs it, and by then the kind of process is fixed. So the process waits while the
 event loop runs the coroutine in its name.
+
+The functions of ``aio`` that link or monitor cannot act for a process on a thread. They use a
+separate process, which ends with the callback.
 """
 
 import types
@@ -19,6 +22,8 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.plain import class_name
 
 MAX_DECORATORS = 20
+UNLINK_TIME = 1.0  # seconds for a task that has sent its result to end, and so to drop its link
+POLL_INTERVAL = 0.001  # seconds
 
 
 def wraps_coroutine_function(function: object) -> bool:
@@ -35,7 +40,7 @@ def wraps_coroutine_function(function: object) -> bool:
 def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any], is_last: bool) -> Any:
     """Wait, as the server ``proc``, for the coroutine of a callback; return its result.
 
-    Raises ``BadArgument`` if the coroutine has become a process of its own, unless it ``is_last``.
+    Raises ``BadArgument`` if work would end with the callback, unless the callback ``is_last``.
     """
     node = proc.node
     can_act = proc.sched is None or node.simulated  # a green process is bound to its thread
@@ -43,7 +48,8 @@ def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any], is_la
     async def run() -> Any:
         TASK_PROCESS.set(None)
         result = await (_as_process(proc, coroutine) if can_act else coroutine)
-        if TASK_PROCESS.get() is not None and not is_last:
+        separate = None if is_last else TASK_PROCESS.get()
+        if separate is not None and not (can_act and await _is_unneeded(separate)):
             raise BadArgument(
                 f"an async callback of {class_name(cls)} has used otpy as a separate process, "
                 "whose pid, links and subscriptions end with the callback. To run the whole "
@@ -57,6 +63,18 @@ def run_for(proc: Process, cls: type, coroutine: Coroutine[Any, Any, Any], is_la
     if isinstance(proc, ThreadProcess):
         proc.on_loop = node.loop
     return await_coroutine(run_in_scope())
+
+
+async def _is_unneeded(separate: Process) -> bool:
+    """Return whether a process can end without the loss of a link, a lock or a message."""
+    import asyncio
+
+    until = separate.node.clock.now() + UNLINK_TIME
+    while (separate.links or separate.monitored_by) and separate.node.clock.now() < until:
+        if separate.monitors:
+            return False
+        await asyncio.sleep(POLL_INTERVAL)
+    return not (separate.links or separate.monitored_by or separate.monitors or separate.mailbox)
 
 
 @types.coroutine

@@ -258,7 +258,10 @@ def current_or_none() -> "Process | None":
     if proc is None or proc.sched is None:
         task = in_task()
         if task is not None and (proc is None or running_loop() is task.loop):
-            return task
+            # A decorated async callback goes on acting for its server after it has started a task.
+            is_callback = proc is not None and proc.server is not None and task.implicit
+            if not is_callback or getattr(proc, "on_loop", None) is not task.loop or sync_code():
+                return task
     return proc
 
 

@@ -9,11 +9,12 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, NoReturn, overload
 
-from otpy import gen_server, gen_statem, task
+from otpy import gen_server, gen_statem
 from otpy._behaviours import _calls
 from otpy._behaviours._calls import call_exit
 from otpy._behaviours._requests import Request, Untyped
 from otpy._behaviours._start import entered, entered_server
+from otpy._behaviours.isolation import marked
 from otpy._behaviours.results import UNSET
 from otpy._runtime._default import check_node
 from otpy._runtime._loop_timers import call_later
@@ -31,6 +32,7 @@ from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
 from otpy.process import Dest
 from otpy.task import Task
+from otpy.task import _process as _task
 from otpy.terms.errors import BadArgument, CallExit, NotSendable, WouldBlockLoop, with_request
 from otpy.terms.handover import Failure, Proof
 from otpy.terms.pid import Pid
@@ -267,14 +269,14 @@ def async_(
 ) -> Task[Any]:
     """Start ``fn(*args)`` as a task of this coroutine's process. ``await_`` returns its result."""
     check_function("task.async_", fn)
-    persistent_process(node)
-    return task.async_(fn, *args, green=green, isolated=isolated, max_memory=max_memory)
+    me = persistent_process(node)
+    fn = marked("task.async_", fn, green, isolated, max_memory)
+    return _task.start_async(me, fn, args, green, _task.origin(me))
 
 
 def completed[T](result: T, *, node: Node | None = None) -> Task[T]:
     """Return a task that has this result and no process."""
-    persistent_process(node)
-    return task.completed(result)
+    return _task.completed(persistent_process(node), result)
 
 
 async def wait_for_node(node: Node, /, timeout: Seconds | None = None) -> Any:

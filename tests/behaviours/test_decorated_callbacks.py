@@ -6,6 +6,7 @@ from functools import wraps
 import pytest
 
 from otpy import (
+    CallExit,
     GenServer,
     GenStatem,
     NoReply,
@@ -81,6 +82,34 @@ def test_a_link_that_would_end_with_the_callback_is_refused(node):
 
     with pytest.raises(StartError, match="separate process"):
         gen_server.start(Server, None)
+
+
+class Starting(GenServer):
+    @gen_server.request
+    @logged
+    async def start(self, state, awaits):
+        started = aio.task.async_(abs, -1)
+        return await aio.task.await_(started) if awaits else None, self_pid()
+
+
+def await_tasks_in_a_callback():
+    pid = Starting.start_link(None)
+    for _ in range(50):  # a task may or may not have ended when its result arrives
+        assert gen_server.call(pid, Starting.start(awaits=True)) == (1, pid)
+    gen_server.stop(pid)
+
+
+def test_a_callback_may_await_a_task_and_still_acts_for_its_server(node):
+    await_tasks_in_a_callback()
+
+
+def test_a_callback_may_await_a_task_in_a_simulation():
+    Simulation(1).run(await_tasks_in_a_callback)
+
+
+def test_a_task_whose_result_would_be_lost_is_refused(node):
+    with pytest.raises(CallExit, match="separate process"):
+        gen_server.call(gen_server.start(Starting, None), Starting.start(awaits=False))
 
 
 def test_an_async_terminate_may_start_a_task(node):
