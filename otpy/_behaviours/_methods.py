@@ -21,10 +21,18 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar,
 
 import msgspec
 
-from otpy._behaviours._bytecode import IS_KNOWN_PYTHON, Called, Path, discarded_values, looked_up
+from otpy._behaviours._bytecode import (
+    IS_KNOWN_PYTHON,
+    Called,
+    Path,
+    definition,
+    discarded_values,
+    looked_up,
+)
 from otpy._behaviours._read_only import ReadOnlyCheck
 from otpy._behaviours._requests import Request
 from otpy._behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy._runtime._test_program import is_test_program
 from otpy._runtime.arguments import check_flag
 from otpy._runtime.logger import logger
 from otpy._runtime.source_lines import drop_old_raises
@@ -131,6 +139,7 @@ class RequestMethod(Generic[S, P, T_co]):
             )
         self.function, self.raises = function, raises
         self.is_read_only = is_read_only
+        self.is_checked = is_read_only or is_test_program()  # so that other requests pay nothing
         self.__doc__, self.__code__ = function.__doc__, function.__code__  # for help and stacks
         whole = signature(function)
         parameters = [*whole.parameters.values()]
@@ -212,6 +221,17 @@ class RequestMethod(Generic[S, P, T_co]):
                 "before you pass it"
             )
         return {one: value for one, value in given.items() if one in self.known}
+
+    def patch_complaint(self, cls: type) -> str | None:
+        """Return an error's text if a test has replaced this method, other than by wrapping it."""
+        found = definition(cls.__mro__, self.name)
+        wrapped = getattr(found, "__wrapped__", None) or getattr(found, "_mock_wraps", None)
+        if found is UNSET or type(found) is RequestMethod or wrapped in (self, self.build):
+            return None
+        return (
+            f"{cls.__qualname__}.{self.name} is patched, but a server cannot run the patch of a "
+            "request method. Patch a function that the method calls instead"
+        )
 
     def _marked(self, arguments: dict[str, Any]) -> list[str]:
         """Return ``MethodCall.optional`` for a request that passes an optional argument."""
@@ -352,8 +372,8 @@ def refusal(why: str) -> Reply[Any]:
     return Reply(Failure(Unhandled(("unknown_request", why), final=True)))
 
 
-# ``host`` has the server's object as its ``module``, and the flag ``checks_read_only``. It is a
-# loop, or a child's ``Callbacks``.
+# ``host`` has the server's object as its ``module``, and the flag ``checks_read_only``, which is
+# set in tests. It is a loop, or a child's ``Callbacks``.
 
 
 def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> Any:
@@ -374,8 +394,10 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
         if isinstance(arguments, str):
             return refusal(arguments)
     check = None
-    if method.is_read_only and host.checks_read_only:
-        check = ReadOnlyCheck(server, method.name, state)
+    if method.is_checked and host.checks_read_only:
+        if complaint := method.patch_complaint(type(server)):
+            return refusal(complaint)
+        check = ReadOnlyCheck(server, method.name, state) if method.is_read_only else None
     try:
         result = method.function(server, state, **arguments)
     except method.raises as error:

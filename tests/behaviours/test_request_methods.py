@@ -6,6 +6,7 @@ import inspect
 from functools import partial
 from itertools import islice
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -340,3 +341,18 @@ def test_a_mistake_in_a_definition_is_explained(mistake, why):
 def test_the_type_of_a_reply_is_optional():
     assert (Reply[int], Stop[int]) == (Reply[int, Any], Stop[int, Any])
     assert Reply[int, str]("a", 1) == Reply("a", 1)
+
+
+def test_a_patched_method_is_refused_by_its_name(start_supervised):
+    class Order(GenServer):
+        @request
+        def place(self, state):
+            return "placed"
+
+    pid, built_before = start_supervised(Order), Order.place()
+    with mock.patch.object(Order, "place", return_value="faked"):
+        for sent in (built_before, Order.place()):
+            with pytest.raises(NotHandled, match="place is patched"):
+                call(pid, sent)
+    with mock.patch.object(Order, "place", wraps=Order.place):
+        assert call(pid, Order.place()) == "placed"

@@ -67,6 +67,29 @@ def test_a_command_is_labelled_with_its_program(release):
     release.runs(program.format('commands[0], id="nap"'), "label: nap.")
 
 
+@step("patched-request", error=("NotHandled", "is patched"))
+def test_a_request_method_cannot_be_patched(release):
+    test = """
+        from otpy import GenServer, gen_server
+
+        class Order(GenServer):
+            @gen_server.request
+            def place(self, state):
+                return "placed"
+
+        def test_order(start_supervised, monkeypatch):
+            request = Order.place()
+            {}
+            gen_server.call(start_supervised(Order), request)
+    """
+    command = ["-m", "pytest", "-p", "otpy.testing.plugin", "test_order.py"]
+    release.variables["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    release.write("test_order.py", test.format("monkeypatch.setattr(Order, 'place', print)"))
+    release.breaks(command, "1 passed")
+    release.write("test_order.py", test.format(""))
+    release.runs(command, "1 passed")
+
+
 @step("orphan-grace")
 def test_the_node_of_a_test_has_the_grace_of_production(release):
     test = "def test_grace(node):\n    {}\n    assert node.orphan_grace == 1"
