@@ -217,6 +217,35 @@ def test_a_new_row_gets_the_default_factory_of_a_mapped_dataclass(empty_shop, db
     assert db.sql("SELECT id, cents, note FROM things") == [(1, 5, "new")]
 
 
+def versioned(kind, **options):
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Versioned(Base):
+        __tablename__ = "things"
+        id = orm.mapped_column(sa.Integer, primary_key=True)
+        cents = orm.mapped_column(sa.Integer)
+        version = orm.mapped_column("edition", kind, nullable=False)
+        __mapper_args__ = options | {"version_id_col": version}
+
+    return Versioned
+
+
+def test_each_write_advances_the_version_of_an_optimistic_lock(empty_shop, db):
+    empty_shop.keep_things_in(versioned(sa.Integer))
+    update(1, Thing, cents=5)
+    assert db.sql("SELECT cents, edition FROM things") == [(5, 1)]
+    db.sql("UPDATE things SET edition = 7")
+    update(1, Thing, cents=6)
+    assert db.sql("SELECT cents, edition FROM things") == [(6, 8)]
+
+
+def test_a_version_that_otpy_cannot_advance_is_refused():
+    with pytest.raises(BadArgument, match="cannot advance the version_id_col of Versioned"):
+        horde.Row(versioned(sa.String(32), version_id_generator=lambda _: "random"), dict)
+    horde.Row(versioned(sa.String(32), version_id_generator=False), dict)
+
+
 @pytest.mark.parametrize("has_sequence", [False, True])
 def test_a_unique_column_takes_the_key_and_the_database_numbers_the_rows(
     empty_shop, db, has_sequence

@@ -29,6 +29,7 @@ class RowChange(NamedTuple):
     rest: Parameters  # the values that only an insert needs: the key and the defaults
     # The columns that an update sets back to their defaults, because ``values`` no longer has them.
     resets: tuple[tuple[str, Any], ...] = ()
+    counter: str | None = None  # the column of an optimistic lock, which each update increments
 
     @property
     def shape(self) -> tuple[str, ...]:
@@ -42,7 +43,10 @@ class RowChange(NamedTuple):
     @property
     def updated(self) -> Parameters:
         """The values that an existing row gets."""
-        return dict(self.resets) | (self.values or {})
+        count = (
+            {column: Expression(f"COALESCE({column}, 0) + 1")} if (column := self.counter) else {}
+        )
+        return dict(self.resets) | count | (self.values or {})
 
     @property
     def size(self) -> int:

@@ -40,6 +40,8 @@ class Model:
     Wherever a method takes ``backend``, pass the result of ``Model.backend``.
     """
 
+    counter: str | None = None  # the column in which an ORM counts the versions of a row
+
     def __init__(self, path: list[str], key: tuple[str, ...]) -> None:
         self.path = path  # ``[table]`` or ``[schema, table]``
         self.title = ".".join(path)
@@ -220,6 +222,14 @@ class AlchemyModel(Model):
         self.names = {name: str(x.name) for name, x in named if table.columns.contains_column(x)}
         super().__init__([str(name) for name in (table.schema, table.name) if name], key)
         self.key = self.key or [str(column.name) for column in table.primary_key]
+        if mapper is not None and mapper.version_id_col is not None and mapper.version_id_generator:
+            self.counter = str(mapper.version_id_col.name)
+            if self.key_type(self.counter) is not int:
+                raise BadArgument(
+                    f"horde.Row cannot advance the version_id_col of {given.__name__}, so a "
+                    "session would miss its writes; expected an Integer column. If a trigger or "
+                    "your function sets the version, use version_id_generator=False"
+                )
         # A mapped dataclass calls these in its ``__init__``, so its columns do not know of them.
         self.factories = {
             self.names[name]: field.default_factory
@@ -249,6 +259,8 @@ class AlchemyModel(Model):
 
     def defaults(self, given: Values, backend: Any) -> Values:
         values = {column: make() for column, make in self.factories.items() if column not in given}
+        if self.counter is not None and self.counter not in given:
+            values[self.counter] = 1
         given = {**given, **values}
         context = InsertContext({self.fields[x].key: value for x, value in given.items()})
         for column, field in self.fields.items():

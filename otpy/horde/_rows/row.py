@@ -40,7 +40,8 @@ class Row:
     SQL expressions are refused, and so are fields that convert their values in SQL.
 
     **With SQLAlchemy**, otpy uses neither your engine nor instances of your class. So it ignores
-    ``version_id_col`` and the engine's ``json_serializer``.
+    the engine's ``json_serializer``. Each update increments the ``version_id_col`` of a mapped
+    class, unless your function sets it or the class has ``version_id_generator=False``.
 
     **Foreign keys.** Give a foreign key as an id, commit its row before you call the server, and
     protect that row from deletion. If another table refers to the server's row, use a reference

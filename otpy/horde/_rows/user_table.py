@@ -127,7 +127,9 @@ class UserTable:
         except Exception as error:
             raise BadArgument(f"its model raises {_described(error)}") from error
         rest = self._key_parameters(parts) | self._parameters(defaults)
-        return RowChange(self.model.title, self.name, self._condition(parts), own, rest)
+        counter = self.model.counter and self.vendor.quoted(self.model.counter)
+        condition = self._condition(parts)
+        return RowChange(self.model.title, self.name, condition, own, rest, counter=counter)
 
     def named_columns(self, state: Any) -> frozenset[str]:
         """Return the quoted columns that the function names for a state that was saved earlier.

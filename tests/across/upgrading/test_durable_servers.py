@@ -404,6 +404,31 @@ def test_the_function_of_a_row_ends_explicitly(release, body, ending):
     assert sql(release, "SELECT size FROM carts WHERE id = 8") == [(1,)]
 
 
+VERSIONED = """
+import sqlalchemy as sa
+from sqlalchemy import orm
+
+class Base(orm.DeclarativeBase):
+    pass
+
+class CartRow(Base):
+    __tablename__ = "carts"
+    id = sa.Column(sa.Integer, primary_key=True)
+    version = sa.Column(sa.String)
+    __mapper_args__ = {"version_id_col": version, "version_id_generator": lambda _: "random"}
+"""
+
+
+@step("row-version", error=("BadArgument", "cannot advance the version_id_col"))
+def test_the_function_of_a_row_sets_a_version_that_is_no_number(release):
+    sql(release, "CREATE TABLE carts (id INTEGER PRIMARY KEY, version TEXT)")
+    mapped = edited(with_row("return {}"), ('"carts"', "CartRow"), (CLASS, f"{VERSIONED}\n{CLASS}"))
+    release.breaks(mapped, prints=ONE)
+    version = ("return {}", 'return {"version": str(items)}')
+    release.runs(edited(mapped, ('lambda _: "random"', "False"), version, NEW_KEY), prints=ONE)
+    assert sql(release, "SELECT version FROM carts WHERE id = 8") == [("['tea']",)]
+
+
 @pytest.mark.parametrize("column", ["first TEXT DEFAULT 'none'", "first TEXT NOT NULL"])
 @step("row-field")
 def test_a_column_keeps_its_value_only_if_the_function_names_it(release, column):
