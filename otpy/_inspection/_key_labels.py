@@ -1,7 +1,8 @@
-"""The labels of a horde's keys, which the tools print and people type. No two keys share one.
+"""The labels of a horde's keys, which the tools print and people type.
 
 A label is a Python literal, or the digits of a UUID. A string has quotes only if it needs them:
-``ann`` and ``'7'`` are strings, and ``7`` is a number.
+``ann`` and ``'7'`` are strings, and ``7`` is a number. Two keys share a label only if they differ
+in nothing but a secret, which the label hides.
 """
 
 import ast
@@ -22,13 +23,19 @@ def label_of(key: object) -> str:
     if not isinstance(key, str):
         return redacted(repr(key))
     is_visible = key != "" and key.isprintable() and key == key.strip()
-    return key if is_visible and key_from(key) == key else repr(key)
+    return redacted(key if is_visible and key_from(key) == key else repr(key))
 
 
 def label_of_process(proc: Process) -> str | None:
     """Return the label of a process's key, or None if it is not the process of a key."""
     server: Any = behaviour_of(proc)
     return None if server.instance_name is None else label_of(server.child[1])
+
+
+def has_key(proc: Process, key: object) -> bool:
+    """Return whether a process belongs to exactly this key, including its secrets."""
+    server: Any = behaviour_of(proc)
+    return server.instance_name is not None and bool(server.child[1] == key)
 
 
 def key_from(label: str) -> Any:

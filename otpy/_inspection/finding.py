@@ -12,12 +12,13 @@
 from collections.abc import Callable
 from typing import Any
 
-from otpy._inspection._key_labels import key_from, label_of, label_of_process
+from otpy._inspection._key_labels import has_key, key_from, label_of, label_of_process
 from otpy._inspection.answers import Subjects
 from otpy._inspection.rows import in_parts, living, process_class_text
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Process
 from otpy._runtime.reports import key_of, stands_for_another
+from otpy.terms.secrets import HIDDEN
 
 PROCESSES_AT_ONCE = 1_000  # processes that are read in one go, in about a millisecond
 MAX_MATCHES = 100  # processes that are found
@@ -51,6 +52,7 @@ def find(node: Node, text: str) -> list[Process]:
             if (
                 own == text
                 or is_quoted
+                or (HIDDEN in (own or "") and has_key(proc, key))
                 or is_of_class(proc, known, lambda name: name == text or name.endswith(f".{text}"))
             ):
                 found.append(proc)

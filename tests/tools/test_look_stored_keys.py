@@ -43,6 +43,7 @@ class Hidden(Trial, hide_state=True): pass
 class Many(Trial): pass
 class Damaged(Trial): pass
 class Gone(Trial): pass
+class Feed(Trial): pass
 
 class Formatted(Trial):
     def format_status(self, why, status):
@@ -153,6 +154,25 @@ def test_a_number_and_its_string_are_told_apart(plans):
     assert plans.look(*delete) == "Deleted plans.Trial 77.\n"
     assert """for the string, write "'77'\"""" in plans.look(*delete, code=2)
     assert "string" in plans.look("inspect", "77")
+
+
+def test_a_password_in_a_key_is_hidden_and_the_whole_key_still_works(plans):
+    first, second = (f"https://ann:{password}@shop.test/feed" for password in ("s3cret", "0ther"))
+    put(plans, "Feed", [first, second], stops=False)
+    lines, errors = export(plans, "Feed")
+    for text in (
+        plans.look("keys", "trials", "Feed", "--json"),
+        plans.look("top", "--once", "--all", "--json"),
+        plans.look("inspect", first, "--json"),
+        str(lines),
+    ):
+        assert "https://ann:***@shop.test/feed" in text
+        assert "s3cret" not in text
+    assert "--with-secrets" in errors
+    (found,) = plans.json("inspect", first)["items"]
+    assert "pid" in found
+    plans.look("keys", "trials", "Feed", first, "--delete")
+    assert [line["key"] for line in export(plans, "Feed", "--with-secrets")[0]] == [second]
 
 
 def test_a_damaged_row_is_reported_and_can_be_deleted(plans):

@@ -60,6 +60,7 @@ from otpy.terms.messages import Exit, Notice
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name
 from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
+from otpy.terms.secrets import redacted
 from otpy.terms.values import same, type_of
 
 IDLE = (SHUTDOWN, "idle")
@@ -150,7 +151,7 @@ class KeyLoop(ChildLoop):
     @property
     def instance_name(self) -> str:
         """The key, which tools and reports show as the name of the process."""
-        return key_text(self.child[1])
+        return redacted(key_text(self.child[1]))
 
     @property
     def has_hand_off(self) -> bool:

@@ -53,7 +53,7 @@ def listed(names: RowNames, row: Columns) -> View:
         "id": row.id,
         "horde": names.horde,
         "class": of_class(names, row)["class"],
-        "key_label": str(row.key_text),
+        "key_label": redacted(str(row.key_text)),
         **dict.fromkeys(("alarm", "failures", "saved_at", "tasks", "is_deleting", "error")),
     }
     try:
@@ -114,14 +114,14 @@ def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
         line[name] = _iso(line[name])
     for task in line["tasks"] or ():
         task["next_attempt"] = _iso(task["next_attempt"])
-    with suppress(RowRefused):
-        line["key"] = JsonForm(with_secrets=True).of(key_in(row))
     form = JsonForm(with_secrets)
+    with suppress(RowRefused):
+        line["key"] = form.of(key_in(row))
     try:
         state = stored_key(names, row, row.owner(names)).state
         if not with_secrets:
             cls = class_in(names, row)
-            form.has_hidden = cls._otpy_hides_state or formats_status(cls)
+            form.has_hidden |= cls._otpy_hides_state or formats_status(cls)
             state = _visible(cls, state)
         line["state"] = form.of(state)
     except RowRefused as error:

@@ -37,7 +37,8 @@ List, export or delete durable servers by their keys. A node of the horde must b
   otpy keys carts --export > carts.jsonl
   otpy keys carts Cart --refresh-rows    write each server's horde.Row into your table
 
-Write a key as the list shows it: 7 is a number, and "'7'" a string.
+Write a key as the list shows it: 7 is a number, and "'7'" a string. In place of ***, write the
+secret that the list hides.
 
 An export has one JSON object for each key. Data classes become objects, bytes base64, times
 ISO 8601, and durations seconds. A dict whose keys do not become distinct strings is a list of
