@@ -25,8 +25,7 @@ from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import Locked, MySQL, Postgres
 from otpy.horde._storage.sqlite import Sqlite
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, RowRefused, StateRow, Write, table_at
-from otpy.horde._storage.task_rows import COUNTED_BYTES, first_troubled
-from otpy.horde._storage.trouble import trouble_text
+from otpy.horde._storage.task_rows import COUNTED_BYTES, first_troubled, trouble_text
 from otpy.horde._tools import views
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import FORMATS

@@ -5,8 +5,8 @@ from uuid import UUID
 import pytest
 
 from otpy import GenServer, Ok, StartError, StoreError, gen_server, horde, supervisor
+from otpy.horde._storage.admission import twins_of
 from otpy.horde._storage.table import Table
-from otpy.horde._storage.twins import twins_of
 from tests.horde.key_shop import NODES
 from tests.horde.key_shop import shop as shop
 from tests.horde.key_tables import db as db

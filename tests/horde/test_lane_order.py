@@ -2,8 +2,7 @@
 
 from types import SimpleNamespace
 
-from otpy.horde._storage.lane_order import SLOW_TIME, LaneOrder
-from otpy.horde._storage.lanes import Client, Lane
+from otpy.horde._storage.lanes import SLOW_TIME, Client, Lane, LaneOrder
 
 
 def lane_of(client=None, seconds=0.0, kind="write", has_rows=False):

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 from otpy import GenServer, Ok, StoreError, gen_server, horde, process, supervisor, task
 from otpy._runtime._current import current
 from otpy.horde._key.horde import find
-from otpy.horde._storage.lane_order import SLOW_TIME
+from otpy.horde._storage.lanes import SLOW_TIME
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
 from otpy.testing import eventually

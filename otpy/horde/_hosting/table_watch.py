@@ -20,8 +20,7 @@ from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import Sender
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
-from otpy.horde._storage.task_rows import first_troubled
-from otpy.horde._storage.trouble import trouble_text
+from otpy.horde._storage.task_rows import first_troubled, trouble_text
 from otpy.terms.errors import OtpyError, StoreError
 from otpy.terms.pid import Pid
 

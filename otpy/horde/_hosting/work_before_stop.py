@@ -25,8 +25,8 @@ from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.tasks import KeyTasks
 from otpy.horde._routing.router import DRAIN_SHARE
-from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.lanes import BATCHES
+from otpy.horde._storage.table_store import EarlyWrite
 from otpy.horde._tasks.runner import Run
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid

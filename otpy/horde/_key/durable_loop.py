@@ -43,7 +43,6 @@ from otpy.horde._children.local_child import callback
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
 from otpy.horde._key.constants import ClassConstants
 from otpy.horde._key.copies import copy_plain_call
-from otpy.horde._key.first_reads import FirstRead, TrustedReads
 from otpy.horde._key.first_state import check_first_state, own_first_state
 from otpy.horde._key.fresh_values import has_fresh_value
 from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
@@ -55,7 +54,7 @@ from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._key.saving import LOG, Release, Saving
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
-from otpy.horde._key.unsaved_data import DataGuard, ServerClasses
+from otpy.horde._key.unsaved_data import DataGuard, FirstRead, ServerClasses, TrustedReads
 from otpy.horde._key.watchers import KeyWatchers
 from otpy.horde._routing._machines.routes import REMINDER
 from otpy.horde._routing.key_values import (
@@ -81,7 +80,7 @@ from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.store import Loaded, Maybe, Refused, Rejected, Superseded, digest_of
 from otpy.horde._storage.table import is_outage
 from otpy.horde._storage.table_store import TableStore
-from otpy.horde._storage.trouble import log_dropped
+from otpy.horde._storage.task_rows import log_dropped
 from otpy.horde._tasks.ids import DerivedIds
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import ONE_CLUSTER, CallExit, StoreError, StoreRefused

@@ -16,10 +16,9 @@ from otpy.horde._key._machines.life import SavedLife
 from otpy.horde._key.held_reply import HeldReply, has_waiting_caller
 from otpy.horde._routing.key_values import HAND_OFF, KeyedChild, described
 from otpy.horde._storage._machines.gate import Snapshot, Waiters
-from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.store import Maybe, Refused, Rejected, Store, Superseded, digest_of
-from otpy.horde._storage.table_store import TableStore
+from otpy.horde._storage.table_store import EarlyWrite, TableStore
 from otpy.terms.errors import OtpyError, StoreError, StoreRefused
 
 LOG = logger("otpy.horde")

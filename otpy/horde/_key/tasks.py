@@ -14,7 +14,7 @@ from otpy.horde._key.loop import Step
 from otpy.horde._key.saving import LOG
 from otpy.horde._routing.key_values import DELETED
 from otpy.horde._storage._machines.books import Books, Task
-from otpy.horde._storage.trouble import log_dropped
+from otpy.horde._storage.task_rows import log_dropped
 from otpy.horde._tasks._machines.pool import Need, waits_of
 from otpy.horde._tasks._machines.schedule import Blocked, ReceiverLost, Schedule
 from otpy.horde._tasks.ids import DerivedIds

@@ -6,7 +6,8 @@ state. Each has a ``Picture``, which is brought up to date before a callback and
 A change on ``self`` ends with the process, so refusing a call needs only a restart. A class
 outlives the process and is shared by all servers, so a change there is undone. Callbacks of several
 servers may run at once, and any of them may have made or seen that change. All of them are
-therefore told of it. If none of them can have made the change, it stays (``writes.py``).
+therefore told of it. If none of them can have made the change, it stays, because
+other code has made it, such as a thread that refreshes a table of prices.
 """
 
 import sys
@@ -18,11 +19,13 @@ from enum import Enum
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from otpy._behaviours._read_only import DATA_CLASS_MARKS, is_of_program
+from otpy._behaviours._read_only import DATA_CLASS_MARKS, ReadOnlyCheck, is_of_program
 from otpy._distribution.codec.format import PLAIN
+from otpy._runtime._mistakes import warn_once
+from otpy._runtime.node import Node
 from otpy._runtime.signatures import annotations
 from otpy._system.thread_locks import RLock
-from otpy.horde._key.code_facts import names_in
+from otpy.horde._key.code_facts import names_in, only_reads
 from otpy.horde._key.constants import own_classes, program_variables
 from otpy.horde._key.contents import (
     attributes_of,
@@ -34,7 +37,6 @@ from otpy.horde._key.contents import (
 )
 from otpy.horde._key.picture import Difference, Picture
 from otpy.horde._key.saving import LOG
-from otpy.horde._key.writes import only_reads
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
@@ -355,6 +357,31 @@ class DataGuard:
             for watch in watches:
                 watch.accept(self.server_class, state())
                 del watch.excused[token]
+
+
+class TrustedReads(dict[tuple[type, str], bool]):
+    """Whether each read-only method has left the state unchanged, by class and method name."""
+
+
+class FirstRead(ReadOnlyCheck):
+    """Checks that a read-only method leaves the state unchanged in its first run on this node.
+
+    Checking each request would cost the time that ``read_only`` is meant to save. If the first
+    request changes the state, the node ignores the method's ``read_only`` from then on.
+    """
+
+    def __init__(self, server: object, method: str, state: Any) -> None:
+        super().__init__(server, method, state)
+        self.key = type(server), method
+
+    def finish(self, node: Node) -> bool:
+        """Return whether the method has left the state alone, and remember that."""
+        trusted = node.own(TrustedReads)
+        if not self.has_changed(self.state):
+            return trusted.setdefault(self.key, True)
+        trusted[self.key] = False
+        warn_once(node, "changed_read_only_state", self.complaint)
+        return False
 
 
 def _parts_of(*states: object) -> dict[int, Any]:

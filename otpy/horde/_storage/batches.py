@@ -9,11 +9,10 @@ An error counts against all saves only if the database, or the table, also fails
 """
 
 from collections import defaultdict, deque
-from itertools import chain
+from itertools import chain, count
 from math import ceil
 
 from otpy._system import clocks
-from otpy.horde._storage.setbacks import Setbacks
 from otpy.horde._storage.sql import (
     FORMAT,
     TIMEOUT,
@@ -36,10 +35,55 @@ USER_TABLE_TIME = 2.0  # seconds for which writes to one user's table may delay 
 RETRY_PARTS = 16
 TOO_SLOW = "the table {} is too slow to take the write in time"
 Outcomes = dict[str, bool | StoreError]  # the result of each write, by the id of its row
+# The most rows that ``Setbacks`` remembers. A server that gives up never removes its entry.
+CAPACITY = 20_000
 
 
 class Postponed(StoreError):
     """One write was left out, because the time for its user's table had run out."""
+
+
+class Setbacks:
+    """The recently failed writes of one horde, so that their retries do not fail the same way.
+
+    All workers share this object without a lock. A lost entry only costs one more failed attempt.
+    """
+
+    def __init__(self) -> None:
+        self._locked: set[str] = set()
+        self._groups: dict[str, int] = {}
+        self._numbers = count(1)
+
+    def note_locked(self, id_: str) -> None:
+        if len(self._locked) >= CAPACITY:
+            self._locked.clear()
+        self._locked.add(id_)
+
+    def has_locked(self, changes: list[Change]) -> bool:
+        """Return whether one of the changes is tried again after it has met a lock."""
+        return bool(self._locked) and any(one.id in self._locked for one in changes)
+
+    def set_apart(self, changes: list[Change]) -> None:
+        """Give these changes a transaction of their own when they are tried again."""
+        if len(self._groups) >= CAPACITY:
+            self._groups.clear()
+        number = next(self._numbers)
+        for one in changes:
+            self._groups[one.id] = number
+
+    def groups(self, changes: list[Change]) -> list[list[Change]]:
+        """Divide changes into transactions. Those that have failed most recently come last."""
+        groups = defaultdict[int, list[Change]](list)
+        for one in changes:
+            groups[self._groups.get(one.id, 0)].append(one)
+        return [groups[number] for number in sorted(groups)]
+
+    def forget(self, ids: list[str]) -> None:
+        """Forget the failures of rows that have now been written."""
+        if self._locked or self._groups:
+            for id_ in ids:
+                self._locked.discard(id_)
+                self._groups.pop(id_, None)
 
 
 def written(sql: Dialect, changes: list[Change], rows: UserRows, setbacks: Setbacks) -> Outcomes:

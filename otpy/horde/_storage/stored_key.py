@@ -10,7 +10,7 @@ from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.row_body import Body, unpacked
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.table import LAST_TIME, PARTS, RowRefused, _intact, _row, _seconds
-from otpy.horde._storage.trouble import last_error
+from otpy.horde._storage.task_rows import last_error
 
 Status = Literal["pending", "running", "stuck", "failed"]
 

@@ -19,8 +19,7 @@ from otpy._runtime.threads import ThreadProcess
 from otpy._system.thread_locks import RLock
 from otpy.horde._children.outage_log import OutageLog
 from otpy.horde._storage.job import Job
-from otpy.horde._storage.lane_order import MAX_CONNECTIONS, SLOW_TIME, LaneOrder
-from otpy.horde._storage.lanes import Client, Lane
+from otpy.horde._storage.lanes import MAX_CONNECTIONS, SLOW_TIME, Client, Lane, LaneOrder
 from otpy.horde._storage.table import Table
 from otpy.terms.errors import NodeStopped, StoreError, StoreRefused
 from otpy.terms.pid import Pid

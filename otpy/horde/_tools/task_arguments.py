@@ -13,7 +13,7 @@ from otpy._distribution.codec.format import read
 from otpy._distribution.codec.salvaging import salvaged
 from otpy._distribution.codec.unpacking import missing_in
 from otpy.horde._storage._machines.books import Task
-from otpy.horde._tasks.secrets import named_arguments
+from otpy.horde._tasks.attempts import named_arguments
 from otpy.horde._tools.views import formats_status
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, is_secret_name, redacted
