@@ -301,11 +301,9 @@ class KeyHost:
         else:
             self.askers.start_failed(local.identity, error)
 
-    def forgotten(self, key: Key) -> None:
-        """Drop the records of a child that the horde server has removed, if the child is a key."""
-        local = self.local_keys.pop(key, None)
-        self.eviction.stopping.discard(key)
-        if local is not None and local.identity in self.keys:
+    def forgotten(self, local: LocalKey) -> None:
+        self.eviction.stopping.discard(local.key)
+        if local.identity in self.keys:
             self._release(local.identity)
 
     def _release(self, identity: bytes) -> None:
@@ -378,23 +376,19 @@ class KeyHost:
     def receive(self, moved: Moved) -> None:
         """Queue a key that has moved here for its start. This node must own the key's shard."""
         identity = moved.identity
-        directory = self.horde.directory
         if self.has(identity):
             self.drop(moved)
             return
         self.resting[identity] = moved
-        if moved.is_unsaved or (identity in self.records.active and self._has_room()):
+        has_room = self.eviction.excess + len(self.urgent) < 0
+        if moved.is_unsaved or (identity in self.records.active and has_room):
             self.urgent[identity] = None
             if moved.data is not None:  # it has its state, and need not wait for others to load
                 self.urgent.move_to_end(identity, last=False)
         # Another node is listed for the key too. Usually that is its previous node, whose
         # ``Release`` message has not arrived yet.
-        if directory.hosts(identity):
-            directory.contested[identity] = None
-
-    def _has_room(self) -> bool:
-        """Return whether ``max_running_keys`` allows one more key besides those in ``urgent``."""
-        return self.eviction.excess + len(self.urgent) < 0
+        if self.horde.directory.hosts(identity):
+            self.horde.directory.contested[identity] = None
 
     def wake(self, identity: bytes) -> None:
         """Start a key that has moved here and has no process yet.
@@ -459,9 +453,10 @@ class KeyHost:
 
     def _wake_unasked(self, moved: Moved, now: float) -> None:
         identity = moved.identity
+        is_full = self.eviction.excess >= 0
         if self.horde.directory.hosts(identity):
             self.resting.move_to_end(identity)
-        elif self.eviction.is_full and moved.data is None and identity not in self.records.active:
+        elif is_full and moved.data is None and identity not in self.records.active:
             self._release(identity)
         else:
             self.wake(identity)
@@ -518,11 +513,6 @@ class Eviction:
     def excess(self) -> float:
         """The number of keys above the limit."""
         return len(self.keys) - len(self.stopping) - self.limit
-
-    @property
-    def is_full(self) -> bool:
-        """True if one more key would exceed the limit."""
-        return self.excess >= 0
 
     def tick(self) -> None:
         """Repeat the eviction, because keys that were too busy to stop may be idle now."""

@@ -20,14 +20,7 @@ from otpy.horde._hosting.host import KeyHost
 from otpy.horde._key._machines.key_records import ACTIVE, TIMED, Moved
 from otpy.horde._key.loop import loop_of
 from otpy.horde._members._machines.liveness import GONE
-from otpy.horde._routing._machines.directory import (
-    Claim,
-    Grant,
-    Identities,
-    Release,
-    Sends,
-    shard_of,
-)
+from otpy.horde._routing._machines.directory import Claim, Grant, Identities, Release, shard_of
 from otpy.horde._routing.key_values import is_identity
 from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
 from otpy.terms.pid import Pid
@@ -209,16 +202,15 @@ class Shards:
             case InUse():
                 self.is_announced = self.horde.has_keys = True
             case Contest(rival, identities):
-                self._send(rival, own_copies(self.host, identities))
-            case Copies():
-                drop_losers(self.host, sender, message)
+                ranks = [(one, rank) for one in identities if (rank := self._rank(one))]
+                self._send(rival, Copies(ranks))
+            case Copies(processes):
+                for identity, theirs in processes:
+                    own = self._rank(identity)
+                    if identity in self.horde.resting or (own is not None and own < theirs):
+                        self.host.give_way(identity, sender.node, theirs[-1])
             case _:
                 pass  # messages of a newer otpy are ignored
-
-    def contest(self) -> None:
-        """Have the nodes that run duplicates of a key decide which of them keeps it."""
-        for pid, message in contests(self.host):
-            self._send(pid, message)
 
     def send(self) -> None:
         """Send the directory's pending messages. The map's changes must have been sent first."""
@@ -328,52 +320,36 @@ class Shards:
         free = (key for key in free if not self.horde.keys[key].starting)
         return list(islice(free, MOVES_AT_ONCE if is_limited else None))
 
+    # Keys that run on two nodes after a long network split.
+    #
+    # The owner of the key's shard tells each of those nodes about the others, and they compare
+    # their processes. A process with an entry in the replicated map wins. Next comes a process that
+    # has had a request or has inherited a state. In a tie, the process that started later wins.
 
-# Keys that run on two nodes after a long network split.
-#
-# The owner of the key's shard tells each of those nodes about the others, and they compare their
-# processes. A process with an entry in the replicated map wins. Next comes a process that has had a
-# request or has inherited a state. In a tie, the process that started later wins.
+    def contest(self) -> None:
+        """Have the nodes that run duplicates of a key decide which of them keeps it."""
+        horde = self.horde
+        directory = self.directory
+        pairs: dict[tuple[Pid, Pid], list[bytes]] = {}
+        contested, directory.contested = directory.contested, {}
+        for identity in contested:
+            servers = directory.hosts(identity)
+            if identity in horde.keys or identity in horde.resting:
+                servers.append(horde.pid)
+            for pair in ((one, rival) for one in servers for rival in servers if one != rival):
+                directory.contested[identity] = None
+                pairs.setdefault(pair, []).append(identity)
+        members = horde.members()
+        for (one, rival), identities in pairs.items():
+            if one in members and rival in members:
+                self._send(one, Contest(rival, identities))
 
-
-def contests(host: KeyHost) -> Sends:
-    """Return the messages that make nodes which run the same key decide who keeps it."""
-    horde = host.horde
-    directory = horde.directory
-    pairs: dict[tuple[Pid, Pid], list[bytes]] = {}
-    contested, directory.contested = directory.contested, {}
-    for identity in contested:
-        servers = directory.hosts(identity)
-        if identity in horde.keys or identity in horde.resting:
-            servers.append(horde.pid)
-        for pair in ((one, rival) for one in servers for rival in servers if one != rival):
-            directory.contested[identity] = None
-            pairs.setdefault(pair, []).append(identity)
-    members = horde.members()
-    return [
-        (one, Contest(rival, identities))
-        for (one, rival), identities in pairs.items()
-        if one in members and rival in members
-    ]
-
-
-def own_copies(host: KeyHost, identities: list[bytes]) -> Copies:
-    """Return the ranks of this node's processes of these keys, as a message for the rival."""
-    return Copies([(one, rank) for one in identities if (rank := _rank(host, one)) is not None])
-
-
-def drop_losers(host: KeyHost, rival: Pid, copies: Copies) -> None:
-    """Stop each local key whose duplicate on the rival's node has a higher rank."""
-    for identity, rank in copies.processes:
-        own = _rank(host, identity)
-        if identity in host.resting or (own is not None and own < rank):
-            host.give_way(identity, rival.node, rank[-1])
-
-
-def _rank(host: KeyHost, identity: bytes) -> Rank | None:
-    """Return the rank of a key's local process, or None if it is absent or about to stop."""
-    local = host.keys.get(identity)
-    if local is None or local.is_dismissed or identity in host.server.moves.all:
-        return None
-    loop = loop_of(host.node, local.started_as)
-    return None if loop is None else (not loop.is_blank, local.born, host.node.name, loop.proc.pid)
+    def _rank(self, identity: bytes) -> Rank | None:
+        """Return the rank of a key's local process, or None if it is absent or about to stop."""
+        local = self.host.keys.get(identity)
+        if local is None or local.is_dismissed or identity in self.server.moves.all:
+            return None
+        loop = loop_of(self.node, local.started_as)
+        if loop is None:
+            return None
+        return (not loop.is_blank, local.born, self.node.name, loop.proc.pid)

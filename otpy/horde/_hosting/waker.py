@@ -132,7 +132,8 @@ class Waker:
         if (servers := self._servers()) != self.servers:
             self.servers = servers
             self.servers_since = now
-            self.wakings.forget_owners()
+            self.wakings.helped.clear()
+            self.wakings.probes_at.clear()
         has_backlog = len(self.rows) > PAGE or any(x.is_waiting for x in self.rows.values())
         self.watch.has_backlog = has_backlog
         pause = max(SWEEP_PAUSE, len(self.rows) * SWEEP_PAUSE_PER_ROW) if has_backlog else 0.0

@@ -162,11 +162,6 @@ class Wakings:
         self.helped: set[Share] = set()
         self.probes_at: dict[Share, float] = {}
 
-    def forget_owners(self) -> None:
-        """Forget what is known of other nodes, because the shards have changed hands."""
-        self.helped.clear()
-        self.probes_at.clear()
-
     def runs(self, identity: bytes) -> bool:
         """Return whether a key is known to have a process, on any node."""
         horde = self.horde

@@ -136,7 +136,8 @@ class WorkBeforeStop:
     def _report_unfinished(self, stop: TreeTime, limits: dict[Run, float]) -> None:
         name = self.horde.name
         setting = self.node.deadline.setting_for(self.horde.pid)
-        late = [run for run in self._unfinished() if run in limits]
+        running = self.horde.task_runner.running_functions()
+        late = [run for run in running if run.outcomes is None and run in limits]
         if plain := [run for run in late if run.need.shutdown is None]:
             share = stop.end_of_tasks(self.cleanup_time) - stop.began
             LOG.info(SHARE_IS_OVER, name, share, _names_of(plain), setting)
@@ -158,9 +159,6 @@ class WorkBeforeStop:
 
     def _runs(self) -> list[Run]:
         return [run for horde in self.hordes for run in horde.task_runner.running_functions()]
-
-    def _unfinished(self) -> list[Run]:
-        return [run for run in self.horde.task_runner.running_functions() if run.outcomes is None]
 
     def _limit_of(self, run: Run, stop: TreeTime) -> float:
         age = max(0.0, self.node.clock.wall() - run.began)

@@ -38,8 +38,7 @@ def own_classes(cls: type) -> list[type]:
     return [one for one in cls.__mro__ if one not in GenServer.__mro__]
 
 
-def owners_of(cls: type) -> list[object]:
-    """Return the own classes of a server and their modules."""
+def _owners_of(cls: type) -> list[object]:
     classes = own_classes(cls)
     return [*classes, *filter(None, (sys.modules.get(one.__module__) for one in classes))]
 
@@ -50,7 +49,7 @@ def program_variables(cls: type) -> list[Any]:
     These are the variables of its classes and modules, of the program's modules from which those
     import, and of the program's classes in all of them.
     """
-    found = _variables(owners_of(cls))
+    found = _variables(_owners_of(cls))
     names = {one.__name__ for one in found if type_of(one) is ModuleType}
     imported = [one for one in found if issubclass(type_of(one), (type, FunctionType))]
     names |= {str(one.__module__) for one in imported}
@@ -95,7 +94,7 @@ class Constants:
 
     def __init__(self, cls: type) -> None:
         self.cls = cls
-        self.owners = owners_of(cls)
+        self.owners = _owners_of(cls)
         self.kept = program_variables(cls)  # so that their ids are not used again
         self.variables = {*map(id, self.kept)}
         self.containers = _containers_of(self.kept, cls)
@@ -107,7 +106,7 @@ class Constants:
         found = self.containers | _containers_of(results, self.cls)
         # An instance that is compared by identity may be a sentinel. It is copied only if it is the
         # whole state.
-        sentinels = {x: one for x, one in found.items() if _has_identity(one)}
+        sentinels = {x: one for x, one in found.items() if has_identity(one)}
         mutable = {x: one for x, one in found.items() if not (x in sentinels or is_hashable(one))}
         with self.lock:
             self.sentinels, self.mutable = sentinels, mutable
@@ -159,7 +158,7 @@ class ClassConstants(dict[type, Constants]):
         return self.setdefault(cls, Constants(cls))
 
 
-def _has_identity(value: object) -> bool:
+def has_identity(value: object) -> bool:
     hashing: object = type_of(value).__hash__
     return hashing is object.__hash__
 

@@ -160,12 +160,7 @@ class DurableLoop(KeyLoop):
     life: SavedLife
 
     def __init__(
-        self,
-        horde: LocalHorde,
-        local: LocalKey,
-        saving: Saving,
-        inherited: tuple[Any, ...],
-        *arguments: Any,
+        self, horde: LocalHorde, local: LocalKey, saving: Saving, inherited: Maybe, *arguments: Any
     ) -> None:
         self.saving = saving
         self.store = saving.store
@@ -263,7 +258,7 @@ class DurableLoop(KeyLoop):
         elif self.life.replies or self.life.effects or self.init_continues:
             self._changed()
 
-    def _own_first_state(self, given: Ok[Any], inherited: tuple[Any, ...]) -> None:
+    def _own_first_state(self, given: Ok[Any], inherited: Maybe) -> None:
         reads_state = self.init_reads_state
         try:
             if not (inherited or reads_state):
@@ -578,18 +573,13 @@ class DurableLoop(KeyLoop):
         self.is_reading = False
         self._report_unsaved_data()
         self._or_stop(self._copy_constants)
-        if self.answers_are_held:
+        if self.life.replies or self.life.gate.waiters():
             self.life.end_batch()  # save now, so that replies do not wait for ``handle_continue``
             self._changed()
         with self.guard.exempting(self.get_state):
             self.complete(KeyLoop.go_on, self, arg)
 
     # Holding replies back until the state is saved.
-
-    @property
-    def answers_are_held(self) -> bool:
-        """True while anything waits for a save."""
-        return bool(self.life.replies) or any(one.waiters for one in self.life.gate.unsaved)
 
     def _take_reply(self, from_: From, result: Any) -> Any:
         """Hold the reply of a call's handler back until the state is saved."""

@@ -24,7 +24,7 @@ from otpy._distribution.codec.format import PLAIN
 from otpy._runtime._current import running_task
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Process
-from otpy.horde._key.constants import Constants
+from otpy.horde._key.constants import Constants, has_identity
 from otpy.horde._key.contents import attributes_of
 from otpy.terms.plain import class_name
 from otpy.terms.values import is_hashable, type_of
@@ -70,8 +70,7 @@ def _stale_reference(server: object, name: str) -> TypeError:
 
 
 def _is_mutable(value: object) -> bool:
-    hashing: object = type(value).__hash__
-    is_plain_object = hashing is object.__hash__ and bool(attributes_of(value))
+    is_plain_object = has_identity(value) and bool(attributes_of(value))
     return not is_hashable(value) or (is_plain_object and not callable(value))
 
 

@@ -8,13 +8,12 @@ from copy import deepcopy
 from typing import Any
 
 from otpy._distribution.codec import encode
+from otpy._distribution.codec.format import PLAIN
 from otpy._runtime.delivery import answer_later
 from otpy._runtime.mailbox import queued
 from otpy._runtime.process_state import Call, From, Process
 from otpy.terms.errors import NotSendable
 from otpy.terms.values import is_hashable, type_of
-
-IMMUTABLE = (type(None), bool, int, float, str, bytes)
 
 
 class HeldReply:
@@ -24,7 +23,7 @@ class HeldReply:
 
     def __init__(self, from_: From, value: Any, is_copy: bool = False) -> None:
         self.from_ = from_
-        self.is_detached = is_copy or type(value) in IMMUTABLE
+        self.is_detached = is_copy or type(value) in PLAIN
         self._value = value
         # The original reply and its encoding, kept only if the reply is hashable. The method
         # ``value`` prefers the original to the copy, because the reply may be a sentinel that the

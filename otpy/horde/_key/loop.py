@@ -54,6 +54,7 @@ from otpy.horde._routing.key_values import (
     key_text,
 )
 from otpy.horde._rows.row import ClassRows, check_rows_of
+from otpy.horde._storage.store import Maybe
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Exit, Notice
@@ -121,12 +122,7 @@ class KeyLoop(ChildLoop):
     )
 
     def __init__(
-        self,
-        horde: LocalHorde,
-        local: LocalKey,
-        life: Life,
-        inherited: tuple[Any, ...],
-        *arguments: Any,
+        self, horde: LocalHorde, local: LocalKey, life: Life, inherited: Maybe, *arguments: Any
     ) -> None:
         self.horde = horde
         self.local = local
@@ -134,7 +130,7 @@ class KeyLoop(ChildLoop):
         self.child = local.child
         self.now = horde.storage.now
         self.last_request = self.now()
-        self.inherited = inherited  # the moved or loaded state as a 1-tuple, or empty
+        self.inherited = inherited  # the moved or loaded state
         self.init_reads_state = False  # True once ``init`` has called ``handed_over``
         # True while the process has neither inherited a state nor handled a request.
         self.is_blank = True
@@ -221,7 +217,7 @@ class KeyLoop(ChildLoop):
         text = REPLACED.format(class_name(self.child[0]))
         warn_once(self.horde.node, "replaced_saved_state", text)
 
-    def _own_first_state(self, given: Ok[Any], inherited: tuple[Any, ...]) -> None:
+    def _own_first_state(self, given: Ok[Any], inherited: Maybe) -> None:
         """Make sure that the state belongs to this key alone, if it is saved."""
 
     def _begin(self) -> None:
@@ -489,13 +485,10 @@ class KeyLoop(ChildLoop):
             local.idle_for += self.now() - self.last_request
 
     def _has_work(self) -> bool:
-        """Return whether the process has or awaits a message, owes a reply, or has a timer."""
-        is_busy = self._has_message() or bool(self.proc.deferred)
+        """Return whether a message, an owed reply or a timer is pending. Ticks do not count."""
+        has_message = any(type_of(item) is not Ticker for item in queued(self.proc, 2))
+        is_busy = has_message or bool(self.proc.deferred)
         return is_busy or self._has_timer() or self._awaits_request()
-
-    def _has_message(self) -> bool:
-        """Return whether anything but the tick of ``every=`` waits in the mailbox."""
-        return any(type_of(item) is not Ticker for item in queued(self.proc, 2))
 
     def _awaits_request(self) -> bool:
         """Return whether the request that started this key may still be on its way."""

@@ -14,7 +14,12 @@ from otpy.terms.pid import Ref
 from otpy.terms.plain import class_name
 
 LONG_QUEUE = 10  # queued messages from which a key counts as overloaded
-OVERLOADED = "overloaded"
+SLOW_SAVES = (
+    "A server of the class {} gets calls faster than it can save their changes, and drops the "
+    "calls that have timed out. If save_state writes the whole state, give the horde "
+    "share_saves=True. save_state then no longer sees each change, so a save_state that writes "
+    "only the latest change would lose the others"
+)
 
 
 class Overload:
@@ -34,27 +39,17 @@ class Overload:
         if call.from_.ref in self.cancelled and (self.to_hand_back or queued >= LONG_QUEUE):
             self.cancelled.discard(call.from_.ref)
             self.to_hand_back = min(queued // 2 + 1, self.to_hand_back or queued)
-            self._warn()
+            warn_once(self.proc.node, "slow_saves", SLOW_SAVES.format(class_name(self.cls)))
         elif self.to_hand_back and queued and call.from_.tag < 0:
             # A negative tag marks a call that its sender repeats when it is declined.
             self.to_hand_back -= 1
         else:
             self.to_hand_back = 0
             return False
-        decline(self.proc, call.from_, OVERLOADED)
+        decline(self.proc, call.from_, "overloaded")
         return True
 
     def forget_if_idle(self) -> None:
         """Clear the cancelled calls if the mailbox is empty. No reply may be awaiting a save."""
         if self.cancelled and not queue_length(self.proc):
             self.cancelled.clear()
-
-    def _warn(self) -> None:
-        warn_once(
-            self.proc.node,
-            "slow_saves",
-            f"A server of the class {class_name(self.cls)} gets calls faster than it can save "
-            "their changes, and drops the calls that have timed out. If save_state writes the "
-            "whole state, give the horde share_saves=True. save_state then no longer sees each "
-            "change, so a save_state that writes only the latest change would lose the others",
-        )

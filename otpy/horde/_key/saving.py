@@ -159,6 +159,7 @@ class Saving:
 
     def delete(self, release: Release) -> None:
         """Delete the key's row. Raises the same errors as ``flush``."""
+        assert isinstance(self.store, TableStore)
         # Receipts are kept after the deletion, and each says that a request was handled. So the
         # changes of those requests must be saved first.
         if self.life.books.receipts:

@@ -140,21 +140,19 @@ class ClassWatch:
 
     def accept(self, server_class: "ServerClass", state: object) -> None:
         """Accept what an exempt callback has changed, unless a checked one may have done it."""
-        if not self.picture.is_current():
-            with self._locked():
-                self._accept_changes(server_class, state)
-
-    def _accept_changes(self, server_class: "ServerClass", state: object) -> None:
-        # A class may keep a registry of live states, which change with every request.
-        parts = _parts_of(state)
-        attributes = attributes_of(self.cls)
-        for name in {change.name for change in self.picture.changes()} - self.exempt:
-            if not parts.keys().isdisjoint(containers_in([attributes.get(name)])):
-                self.exempt.add(name)
-        following = self._new_picture(self.picture.limit)
-        names = {change.name for change in self.picture.changes()} - self.exempt
-        if not self.running or names <= server_class.exempt_names:
-            self.picture = following
+        if self.picture.is_current():
+            return
+        with self._locked():
+            # A class may keep a registry of live states, which change with every request.
+            parts = _parts_of(state)
+            attributes = attributes_of(self.cls)
+            for name in {change.name for change in self.picture.changes()} - self.exempt:
+                if not parts.keys().isdisjoint(containers_in([attributes.get(name)])):
+                    self.exempt.add(name)
+            following = self._new_picture(self.picture.limit)
+            names = {change.name for change in self.picture.changes()} - self.exempt
+            if not self.running or names <= server_class.exempt_names:
+                self.picture = following
 
 
 class ClassWatches(dict[type, ClassWatch]):
@@ -200,12 +198,8 @@ class ServerClass:
         return names_in(self.cls, STORE_CALLBACKS)
 
     @cached_property
-    def _hand_off_names(self) -> frozenset[str]:
+    def hand_off_names(self) -> frozenset[str]:
         return names_in(self.cls, ["hand_off"])
-
-    def is_handed_off(self, name: str) -> bool:
-        """Return whether ``hand_off`` may read an attribute of ``self``, and so have it saved."""
-        return not self._hand_off_names.isdisjoint((name, "vars", "__dict__", "getattr"))
 
     def may_change(self, owner: type, name: str) -> bool:
         """Return whether an attribute of a class is transient, or is kept by ``save_state``."""
@@ -323,7 +317,8 @@ class DataGuard:
             self.aliases |= {name}
             self.aliased = state if id(container) in _parts_of(state) else self.state
             return False
-        is_saved = self.server_class.is_handed_off(name)
+        readers = name, "vars", "__dict__", "getattr"  # what ``hand_off`` reads is saved
+        is_saved = not self.server_class.hand_off_names.isdisjoint(readers)
         if is_saved or (container is not None and self._is_shared(picture.attributes[name])):
             self.exempt |= {name}
             return False

@@ -40,6 +40,7 @@ class Model:
     Wherever a method takes ``backend``, pass the result of ``Model.backend``.
     """
 
+    fields: Mapping[str, Any] = {}  # the library's description of each column
     counter: str | None = None  # the column in which an ORM counts the versions of a row
 
     def __init__(self, path: list[str], key: tuple[str, ...]) -> None:
@@ -47,10 +48,6 @@ class Model:
         self.title = ".".join(path)
         # The key columns. The list is empty if the primary key must be looked up in the database.
         self.key = [*map(self.column, key)]
-
-    def columns(self) -> list[str]:
-        """Return the columns that the table must have."""
-        return self.key
 
     def column(self, field: str) -> str:
         """Return the column of a field. Raises ``BadArgument``."""
@@ -106,9 +103,6 @@ class DjangoModel(Model):
         self.names = {name: x.column for x in meta.concrete_fields for name in (x.name, x.attname)}
         primary = tuple(field.name for field in getattr(meta, "pk_fields", [meta.pk]))
         super().__init__(meta.db_table.replace("`", '"').strip('"').split('"."'), key or primary)
-
-    def columns(self) -> list[str]:
-        return [*self.fields]
 
     def column(self, field: str) -> str:
         column = self._among(self.names, field)
@@ -236,9 +230,6 @@ class AlchemyModel(Model):
             for name, field in getattr(given, "__dataclass_fields__", {}).items()
             if name in self.names and callable(field.default_factory)
         }
-
-    def columns(self) -> list[str]:
-        return [*self.fields]
 
     def column(self, field: str) -> str:
         return self._among(self.names, field)

@@ -60,7 +60,7 @@ class UserTable:
         types = {known_as(column): kind.lower() for column, kind in ask(vendor.columns, **table)}
         if not types:
             raise BadArgument("the database of the horde's store has no such table; migrate first")
-        if missing := [one for one in self.model.columns() if known_as(one) not in types]:
+        if missing := [one for one in self.model.fields or self.key if known_as(one) not in types]:
             raise BadArgument(f"it has no column {', '.join(missing)}; migrate first")
         if vendor.weak_engine and (engines := ask(vendor.weak_engine, **table)):
             raise BadArgument(f"its engine {engines[0][0]} has no transactions; use InnoDB")

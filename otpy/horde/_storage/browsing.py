@@ -164,13 +164,11 @@ def task_page(
 
 
 def rows_of_id(table: Table, id_: str) -> Rows:
-    """Return a list with the row ``id_``, or an empty list if that row does not exist."""
     with table._request() as sql:
         return sql.ask(f"{_select(sql)} WHERE id = :id", id=id_)
 
 
 def rows_of_ids(table: Table, ids: list[str]) -> Rows:
-    """Return the rows with these ids, leaving out any that no longer exist."""
     return [row for id_ in ids for row in rows_of_id(table, id_)]
 
 

@@ -113,8 +113,7 @@ class RowChecks:
             if jobs:
                 self._watch(self.queue.client.answers, steps)
 
-        node = self.node
-        node.timers.call_later(SILENCE_STEP, step)
+        self.node.timers.call_later(SILENCE_STEP, step)
 
     def note_other_writer(self, key: str, checked_at: float) -> None:
         """Report that another program has changed a server's row since ``checked_at``.

@@ -110,13 +110,6 @@ class Store(ABC):
     def prepare(self, data: bytes | None) -> None:  # noqa: B027 - only TableStore overrides this
         """Run the user's code that a later save of this ``data`` needs. Raises ``Refused``."""
 
-    def delete(self, books: Books) -> None:
-        """Delete the server's row, after archiving the receipts in ``books``.
-
-        Only ``TableStore`` supports this. Raises the same errors as ``save``.
-        """
-        raise NotImplementedError
-
     @abstractmethod
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
         """Return what a successor needs to continue saving, as the last fields of a hand-off."""

@@ -314,7 +314,10 @@ class SavedLife(Life):
         if self.saves == "interval":
             gate.add(Snapshot(data, digest, self.alarm, False, self.books), 2)
             return gate.enter(effects) + replies
-        gate.add(Snapshot(data, digest, self.alarm, bool(replies), self.books), self._room(data))
+        # When every change is saved separately, messages wait once the unsaved snapshots reach
+        # ``_room_for``. The next snapshot may be larger, so allow twice as many.
+        room = self._room_for(data) * (2 if self.saves == "each" else 1)
+        gate.add(Snapshot(data, digest, self.alarm, bool(replies), self.books), room)
         return gate.enter(effects + replies)
 
     @property
@@ -334,11 +337,6 @@ class SavedLife(Life):
     def _room_for(self, data: bytes | None) -> int:
         """Return how many unsaved snapshots of this size may be kept in memory."""
         return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
-
-    def _room(self, data: bytes | None) -> int:
-        # When every change is saved separately, messages wait once the unsaved snapshots reach
-        # ``_room_for``. The next snapshot may be larger, so allow twice as many.
-        return self._room_for(data) * (2 if self.saves == "each" else 1)
 
     # The alarm.
 
