@@ -65,7 +65,6 @@ class Answers:
         self._arm()
 
     def tick(self) -> None:
-        """Check all awaited keys again, and tell long-waiting askers the reason for the delay."""
         self.is_ticking = False
         long_ago = self.ticked - ANSWER_TIME
         for identity in list(self.askers):
@@ -192,7 +191,6 @@ class Answers:
     # Starting a key that is not running on any node.
 
     def _reason(self, askers: list[Asker]) -> Reason | None:
-        """Return the reason to start a key for these askers, or None if it should not start."""
         starts = [one.start for one in askers]
         if True in starts:
             return "request"
@@ -223,7 +221,6 @@ class Answers:
         self.adding.add(identity)
 
     def added(self, ref: Ref, reason: Any) -> None:
-        """Answer the askers of a key when the helper process that ran ``_add`` has ended."""
         identity = self.adders.pop(ref)
         self.adding.discard(identity)
         has_answer = is_tuple(reason) and reason[:1] == (SHUTDOWN,)

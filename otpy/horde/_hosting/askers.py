@@ -41,7 +41,6 @@ class Askers(dict[bytes, list[Asker]]):
     def answer(
         self, identity: bytes, answer: Answer, only: Callable[[Asker], bool] | None = None
     ) -> None:
-        """Answer the askers of a key. With ``only``, askers that do not match keep waiting."""
         for asker in self.pop(identity, ()):
             if only is None or only(asker):
                 reply(asker.from_, answer)
@@ -49,15 +48,12 @@ class Askers(dict[bytes, list[Asker]]):
                 self.setdefault(identity, []).append(asker)
 
     def found(self, identity: bytes, pid: Pid | None) -> None:
-        """Send the key's pid to its askers, except to those who know that this pid is dead."""
         self.answer(identity, ("found", pid), lambda one: one.dead != pid)
 
     def has_no_row(self, identity: bytes) -> None:
-        """Report the key as absent, except to askers whose request would create it."""
         self.answer(identity, ABSENT, lambda one: one.start is not True)
 
     def start_failed(self, identity: bytes, reason: Any) -> None:
-        """Send the error of a failed start to the askers who wanted the key started."""
         self.answer(identity, failed_start(reason), lambda one: bool(one.start))
 
     def ended_at_once(self, identity: bytes) -> None:
@@ -71,7 +67,6 @@ class Askers(dict[bytes, list[Asker]]):
 
 
 def failed_start(reason: Any) -> Answer:
-    """Turn the reason of a failed start into the answer that the key's askers get."""
     if is_tuple(reason) and reason and is_word(reason[0], LOAD_FAILED):
         return "failed", reason[1], None
     if is_word(reason, IGNORED):

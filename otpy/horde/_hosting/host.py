@@ -91,12 +91,10 @@ class KeyHost:
         self.has_had_keys = False
 
     def has(self, identity: bytes) -> bool:
-        """Return whether a key runs here, waits to start here, or is a listed child of any node."""
         is_here = identity in self.local_keys or identity in self.resting
         return is_here or self.horde.children.is_listed(identity)
 
     def class_of(self, child: KeyedChild) -> KeyClass:
-        """Return what the keys of a class have in common."""
         known = self.classes.get(child[0])
         if known is None:
             known = self.classes[child[0]] = KeyClass.of(self.horde.name, child[0])
@@ -161,7 +159,6 @@ class KeyHost:
         router(self.node)
 
     def _must_start(self, local: LocalKey) -> bool:
-        """Return whether to retry a failed start: the key has a hand-off, or must keep running."""
         return local.data is not None or local.identity in self.records.active
 
     def started(self, local: LocalKey, pid: Pid) -> bool:
@@ -196,7 +193,6 @@ class KeyHost:
         return self.records.clear_timed(identity)
 
     def tick(self) -> None:
-        """Evict surplus keys, and publish what has changed about keys. This runs once a second."""
         self.eviction.tick()
         while self.horde.changed_keys:
             local = self.local_keys.get(self.horde.changed_keys.popleft())
@@ -207,7 +203,6 @@ class KeyHost:
             self.update_timer_record(local)
 
     def _start_failed(self, local: LocalKey, exit_reason: Any) -> None:
-        """Retry or give up when a direct child of the horde server ends during its start."""
         error = exit_reason if local.start_error is None else local.start_error
         is_hopeless = local.after_failed_restart(error) == "finish"
         if local.is_dismissed or is_hopeless or not self._must_start(local):
@@ -262,7 +257,6 @@ class KeyHost:
     # Ending.
 
     def exited(self, pid: Pid, reason: Any) -> None:
-        """Handle the exit of a key's process that is linked directly to the horde server."""
         local = self.without_runner.pop(pid)
         if self.server.moves.ended_without_runner(local.key, reason):
             return
@@ -281,7 +275,6 @@ class KeyHost:
         self.finished(local)
 
     def finished(self, local: LocalKey) -> None:
-        """Forget a key that has ended and is not restarted."""
         if local.identity not in self.keys:
             self.horde.children.finished(local.key)
         self.server.forget(local.key)
@@ -292,7 +285,6 @@ class KeyHost:
             self.records.clear_timed(local.identity)
 
     def not_started(self, local: LocalKey, error: Any) -> None:
-        """Forget a key that did not start, and tell the processes that wait for it."""
         self.finished(local)
         if local.is_dismissed:
             return
@@ -438,7 +430,6 @@ class KeyHost:
         return self.horde.needs_entries and 0 < len(self.resting) < count
 
     def _room_to_wake(self, now: float) -> int:
-        """Return how many more keys may start now without a request."""
         self.waking = {
             local: since
             for local, since in self.waking.items()
@@ -511,7 +502,6 @@ class Eviction:
 
     @property
     def excess(self) -> float:
-        """The number of keys above the limit."""
         return len(self.keys) - len(self.stopping) - self.limit
 
     def tick(self) -> None:
@@ -522,7 +512,6 @@ class Eviction:
         self.check()
 
     def check(self) -> None:
-        """Ask keys to stop until the others are within the limit."""
         now = self.node.clock.now()  # read once, so that a slow pass cannot trigger a second sort
         while self.excess > 0:
             if not self.oldest:

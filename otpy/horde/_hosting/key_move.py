@@ -22,8 +22,6 @@ TERMINATE_TIME = 0.5  # seconds of the stop limit that are kept for ``terminate`
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class KeyMove(Move):
-    """The progress of one key that is stopping in order to move to another node."""
-
     key: LocalKey
     key_loop: KeyLoop | None = None
     has_sent_unsaved: bool = False  # True once the state was sent on while ``save_state`` hung
@@ -33,7 +31,6 @@ class KeyMove(Move):
 
     @property
     def has_handed_off(self) -> bool:
-        """True once the key has saved its state or encoded it."""
         return self.key_loop is not None and self.key_loop.handed_off is not None
 
     @property

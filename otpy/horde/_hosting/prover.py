@@ -35,8 +35,6 @@ INTERVAL = 10.0  # seconds between two searches for abandoned proofs
 
 
 class Prover:
-    """Tries to prove that the horde server ``other`` uses this node's database."""
-
     def __init__(self, horde: str, queue: TableQueue, other: Pid) -> None:
         self.horde = horde
         self.queue = queue
@@ -116,7 +114,6 @@ class Prover:
 
 
 def keep_removing_leftovers(horde: LocalHorde, queue: TableQueue) -> None:
-    """Remove abandoned proofs from the table, until the horde stops."""
     process.monitor(horde.pid)
     while not horde.is_leaving:  # leave the database to the last saves of the stopping keys
         with suppress(StoreError):  # the waker already reports database outages

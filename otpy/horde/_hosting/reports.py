@@ -24,8 +24,6 @@ NAMED_KEYS = 10  # the most unsaved keys that one log message names
 
 
 class KeyReports(Reports):
-    """Extends a horde server's reports with the class names of keys, and with a slow store."""
-
     def __init__(self, horde: LocalHorde) -> None:
         super().__init__(horde.name, horde.children)
         self.turns = horde.storage.turns
@@ -38,7 +36,6 @@ class KeyReports(Reports):
         return super()._name(key)
 
     def check_store(self, now: float) -> None:
-        """Report a ``load_state`` or ``save_state`` that does not return."""
         running = self.turns.running.copy()
         slow = [job for job, since in running.items() if now - since >= SLOW_STORE]
         if not slow:
@@ -54,8 +51,6 @@ class KeyReports(Reports):
 
 
 class KeyShutdown(Shutdown):
-    """The shutdown of a horde server, which also accounts for keys that are between two nodes."""
-
     def __init__(self, horde: LocalHorde) -> None:
         super().__init__(horde)
         self.records = horde.records
@@ -77,7 +72,6 @@ class KeyShutdown(Shutdown):
         super()._report_hand_offs(count)
 
     def _unsaved_keys(self) -> Iterator[KeyedChild]:
-        """Yield the keys whose hand-offs have changes that their store lacks."""
         for moved in self.records.waiting():
             if moved.is_unsaved:
                 with suppress(DecodeError):

@@ -126,7 +126,6 @@ class Shards:
         return others
 
     def sweep_timer_records(self) -> None:
-        """Remove the ``TIMED`` records that ended keys have left behind."""
         for identity in self.records.next_timed(SWEPT_AT_ONCE):
             if identity not in self.records.active and self.may_add(identity):
                 self.records.clear_timed(identity)
@@ -137,7 +136,6 @@ class Shards:
             self.stopped = {*self.stopped, pid} & self.directory.known
 
     def announce_use(self) -> None:
-        """Tell the other members, once, that this node has had keys."""
         if self.host.has_had_keys and not self.is_announced:
             self.is_announced = self.horde.has_keys = True
             for pid, other in self.directory.others.items():
@@ -277,7 +275,6 @@ class Shards:
             LOG.warning(text, reports.title, pid.node)
 
     def _is_foreign(self, node: str | None) -> bool:
-        """Return whether a node's latest horde server was found to use a different database."""
         candidate = None if node is None else self.horde.replica.admission.candidates.get(node)
         return candidate is not None and candidate.status == "foreign"
 
@@ -306,7 +303,6 @@ class Shards:
                 self.host.receive(Moved(identity, None, False, origin))
 
     def misplaced(self, is_limited: bool) -> list[bytes]:
-        """Return the keys that run here, and whose shards belong to other members."""
         if self.placed_among is self.directory.owners:
             return []
         others = set(self.horde.members()[1:])
@@ -327,7 +323,6 @@ class Shards:
     # has had a request or has inherited a state. In a tie, the process that started later wins.
 
     def contest(self) -> None:
-        """Have the nodes that run duplicates of a key decide which of them keeps it."""
         horde = self.horde
         directory = self.directory
         pairs: dict[tuple[Pid, Pid], list[bytes]] = {}

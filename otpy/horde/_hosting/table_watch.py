@@ -107,7 +107,6 @@ class TableWatch:
             process.sleep(max(CHECK_INTERVAL, pause))
 
     def _find_failing(self, queue: TableQueue) -> None:
-        """Look for a failing alarm among the upcoming alarms, and recheck ``suspect``."""
         now = self.node.clock.now()
         if now < self.searches_failing_at and self.failing is None:
             return
@@ -124,7 +123,6 @@ class TableWatch:
         self.report()
 
     def _find_trouble(self, queue: TableQueue) -> None:
-        """Report a saved task that has failed or makes no progress."""
         now = self.node.clock.now()
         if now < self.searches_trouble_at and not queue.has_saved_trouble:
             return
@@ -168,7 +166,6 @@ def expire_receipts(queue: TableQueue) -> None:
 
 
 def _pending(senders: Iterable[Sender]) -> dict[Sender, list[str]]:
-    """Return the ids of each sender's pending requests, omitting senders that cannot be read."""
     by_horde: dict[str, list[bytes]] = {}
     for horde, identity in dict.fromkeys(senders):
         by_horde.setdefault(horde, []).append(identity)

@@ -44,8 +44,6 @@ SWEEP_PAUSE_PER_ROW = 0.002  # the pause grows by this many seconds for each due
 
 
 class Waker:
-    """Starts the stopped keys of one horde when their alarms or saved tasks are due."""
-
     def __init__(self, horde: LocalHorde) -> None:
         self.horde = horde
         self.node = horde.node
@@ -73,7 +71,6 @@ class Waker:
     # Methods that the horde server calls.
 
     def start(self) -> None:
-        """Start the process that polls the table, unless it is running or not needed."""
         queue = self.horde.storage.queue
         if queue is not None and self.pid not in self.node.procs and not self.horde.is_leaving:
             proc = self.node.make("green", self._run, (queue,))
@@ -181,7 +178,6 @@ class Waker:
         self.polls_at = self.swept_at + POLL_INTERVAL
 
     def _read_news(self, queue: TableQueue) -> None:
-        """Read the rows that have become due since the last poll."""
         wall = self.clock.wall()
         # Overlap with the last poll, because a save takes a moment to become visible.
         since = min(wall, self.read_until) - POLL_INTERVAL

@@ -112,7 +112,6 @@ class Waking:
         return self.plan is None and bool(self.due.identity)
 
     def is_ready(self, now: float) -> bool:
-        """Return whether the row is still due, and neither a start nor a pause is under way."""
         return not (self.is_forgotten or self.is_starting) and now >= self.next_at
 
     def needs_plan(self, until: float) -> bool:
@@ -148,8 +147,6 @@ class Waking:
 
 
 class Wakings:
-    """Starts or queues the keys of the due rows that a waker has found."""
-
     def __init__(self, horde: LocalHorde) -> None:
         self.horde = horde
         self.node = horde.node
@@ -163,7 +160,6 @@ class Wakings:
         self.probes_at: dict[Share, float] = {}
 
     def runs(self, identity: bytes) -> bool:
-        """Return whether a key is known to have a process, on any node."""
         horde = self.horde
         entry = horde.children.entry(identity)
         is_known = identity in horde.keys or bool(horde.directory.hosts(identity))
@@ -280,8 +276,6 @@ class Wakings:
 
 @dataclass(slots=True)
 class StartLane:
-    """A queue of key starts, served by at most ``MAX_STARTS`` worker processes."""
-
     waiting: deque[Start] = field(default_factory=deque[Start])
     workers: list[Pid] = field(default_factory=list[Pid])
 
@@ -296,12 +290,10 @@ class Starts:
         self.is_closed = False
 
     def is_full(self, name: Hashable) -> bool:
-        """Return whether the queue ``name`` holds at least twice as many starts as run at once."""
         lane = self.lanes.get(name)
         return lane is not None and len(lane.waiting) >= 2 * MAX_STARTS
 
     def add(self, name: Hashable, start: Start) -> None:
-        """Add the function ``start`` to the queue ``name``, for the next free worker to call."""
         with self.lock:
             if self.is_closed:
                 return

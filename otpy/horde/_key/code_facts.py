@@ -48,7 +48,6 @@ class Reference(NamedTuple):
 
 
 def function_of(value: Any) -> FunctionType | None:
-    """Return the Python function behind a method, a property, a partial or a decorator."""
     kind = type_of(value)
     if kind in (staticmethod, classmethod, MethodType):
         return function_of(value.__func__)
@@ -66,7 +65,6 @@ def function_of(value: Any) -> FunctionType | None:
 
 
 def definitions(cls: type, names: Iterable[str]) -> list[FunctionType]:
-    """Return the functions that a class and its bases, other than otpy's, define under names."""
     bases = [base for base in cls.__mro__ if not is_of_otpy(base)]
     found = (function_of(vars(base).get(name)) for name in names for base in bases)
     return [one for one in found if one is not None]
@@ -87,7 +85,6 @@ def functions_reached(cls: type, callbacks: Iterable[str]) -> list[FunctionType]
 
 
 def names_in(cls: type, callbacks: Iterable[str]) -> frozenset[str]:
-    """Return the attributes and global variables that some callbacks and their helpers name."""
     return frozenset[str]().union(*map(_names_of, functions_reached(cls, callbacks)))
 
 

@@ -34,7 +34,6 @@ _tuple: Any = tuple  # to a checker, its items may be anything
 
 
 def own_classes(cls: type) -> list[type]:
-    """Return the class of a server and its bases, without those of otpy."""
     return [one for one in cls.__mro__ if one not in GenServer.__mro__]
 
 
@@ -79,7 +78,6 @@ def _containers_of(values: list[Any], cls: type) -> dict[int, Any]:
 
 
 def _is_lazy_constant(value: Any) -> bool:
-    """Return whether a value is a function without parameters that ``functools`` caches."""
     if type_of(value) is not CACHED_FUNCTION or (function := function_of(value)) is None:
         return False
     return not parameters_of(function.__code__)
@@ -118,7 +116,6 @@ class Constants:
             self._list(results)
 
     def is_constant(self, value: object) -> bool:
-        """Return whether a value is one of the listed objects."""
         return id(value) in self.mutable or id(value) in self.sentinels
 
     def find(self, state: object) -> set[int]:
@@ -152,8 +149,6 @@ class Constants:
 
 
 class ClassConstants(dict[type, Constants]):
-    """A node's constants, by the class of servers."""
-
     def __missing__(self, cls: type) -> Constants:
         return self.setdefault(cls, Constants(cls))
 

@@ -73,13 +73,11 @@ def _is_method(member: object) -> bool:
 
 
 def package_of(cls: type) -> str:
-    """Return the name of the top-level package that defines a class."""
     return str(cls.__module__).partition(".")[0]
 
 
 @lru_cache(CACHED_CLASSES)
 def slots_of(cls: type) -> dict[str, Any]:
-    """Return the descriptors of a class's slots, by name."""
     return {
         name: member
         for base in cls.__mro__
@@ -96,7 +94,6 @@ def cached_properties(cls: type) -> frozenset[str]:
 
 
 def dict_of(owner: object) -> dict[str, Any]:
-    """Return the live ``__dict__`` of an object, or an empty dict if it has none."""
     return vars(owner) if type_of(owner).__dictoffset__ else {}
 
 
@@ -113,7 +110,6 @@ def attributes_of(owner: object) -> dict[str, Any]:
 
 
 def entries_of(value: Any) -> dict[Any, Any]:
-    """Return the parts of a collection by position, of a mapping by key, or of a record by name."""
     match kind_of(type_of(value)):
         case "collection":
             return dict(enumerate([*value]))

@@ -46,6 +46,5 @@ def copy_plain_call(proc: Process, cls: type, call: Call) -> None:
 
 
 def copy_of_reply(cls: type, value: Any, state: Any) -> Any:
-    """Copy a reply of a key of ``cls``, unless it is one of the program's constants."""
     is_constant = value is not state and is_named_instance(value, cls.__module__)
     return value if is_constant else copied(value, cls.__module__)

@@ -134,8 +134,6 @@ def _callback_name(item: Any) -> str:
 
 @final
 class DurableLoop(KeyLoop):
-    """The loop of one key with a saved state."""
-
     __slots__ = (
         "alarm_timer",
         "constants",
@@ -188,17 +186,14 @@ class DurableLoop(KeyLoop):
 
     @property
     def has_table(self) -> bool:
-        """True if the key is saved in the horde's table, and not through ``save_state``."""
         return self.store.is_table
 
     @property
     def table(self) -> TableStore:
-        """The store of a key that is known to be saved in the horde's table."""
         assert isinstance(self.store, TableStore)
         return self.store
 
     def has_row(self) -> bool:
-        """Return whether this process has loaded or written a row of the horde's table."""
         return self.has_table and self.store.known.version is not None
 
     def run(self, module: CallbackModule) -> None:
@@ -414,7 +409,6 @@ class DurableLoop(KeyLoop):
     # Step 1: check the row.
 
     def _check_row(self, item: Any, is_request: bool) -> None:
-        """Compare the row with the state, unless an earlier check also covers this message."""
         if self.life.needs_check(item, is_request, self.table.checks.valid_after(self.now())):
             self.is_on_local_cast = issubclass(type_of(item), Cast)
             self._or_stop(self._compare_row, (item,), is_request)
@@ -569,7 +563,6 @@ class DurableLoop(KeyLoop):
 
     @waits
     def go_on(self, arg: Any) -> None:
-        """Run ``handle_continue``, after a callback has returned ``continue_=``."""
         self.is_reading = False
         self._report_unsaved_data()
         self._or_stop(self._copy_constants)
@@ -582,7 +575,6 @@ class DurableLoop(KeyLoop):
     # Holding replies back until the state is saved.
 
     def _take_reply(self, from_: From, result: Any) -> Any:
-        """Hold the reply of a call's handler back until the state is saved."""
         if not self.saving.records_each_message:
             return KeyLoop._take_reply(self, from_, result)
         # ``ids`` marks a request from ``horde.tell``, which has no caller to refuse.
@@ -616,7 +608,6 @@ class DurableLoop(KeyLoop):
         return reply if self.receipts is None else self.receipts.note_reply(reply)
 
     def pass_on(self, reply: HeldReply) -> None:
-        """Hold a reply that was given outside a callback until the next save."""
         self.life.hold(self._with_receipt(reply))
         self._changed()
 
@@ -720,7 +711,6 @@ class DurableLoop(KeyLoop):
         return is_retrying or (is_detached and self.life.is_batch_open(waiting, self.now()))
 
     def _flush(self, live: Maybe) -> None:
-        """Write the unsaved snapshots, or set a timer for the next attempt if that fails."""
         if self._write(partial(self.saving.flush, live)) is not None:
             self.saving.detach()
             self._save_in(self.life.pause)
@@ -729,7 +719,6 @@ class DurableLoop(KeyLoop):
         self._note_row()
 
     def _write(self, write: Callable[[Release], None]) -> StoreError | None:
-        """Write to the store. If that fails, report the error and return it."""
         had_failed = self.life.pause > 0
         try:
             write(self._release)
@@ -744,7 +733,6 @@ class DurableLoop(KeyLoop):
         return None
 
     def _release(self, waiters: Waiters) -> None:
-        """Send the replies and run the effects that no longer wait for a save."""
         for waiter in waiters:
             if isinstance(waiter, HeldReply):
                 waiter.send(self.proc)
@@ -754,7 +742,6 @@ class DurableLoop(KeyLoop):
                 waiter()
 
     def _note_row(self) -> None:
-        """Let the horde and the watchers know that the row may have been created or changed."""
         if not self.local.has_had_row and self.has_row():
             self.local.has_had_row = True
             self.horde.changed_keys.append(self.local.identity)
@@ -879,7 +866,6 @@ class DurableLoop(KeyLoop):
         self._hold_reply(call.from_, self.saved_tasks().obey(command, arguments["id"]))
 
     def _bring_forward(self, call: Call) -> None:
-        """Make the alarm and the tasks due that are waiting for a particular time."""
         at: float = call.request.arguments["at"]
         wall = self.proc.node.clock.wall()
         if self.life.alarm_time == at:
@@ -977,7 +963,6 @@ class DurableLoop(KeyLoop):
     # Saved tasks, and the deletion that waits for them.
 
     def saved_tasks(self) -> KeyTasks:
-        """Return the manager of this key's saved tasks, which is created on first use."""
         if self.tasks is None:
             self.tasks = KeyTasks(self)
         return self.tasks
@@ -996,7 +981,6 @@ class DurableLoop(KeyLoop):
         return issubclass(type_of(item), Call) and self.is_own_task(item.from_.pid)
 
     def is_own_task(self, pid: Pid) -> bool:
-        """Return whether a process works for one of this key's saved tasks."""
         tasks = self.tasks
         return tasks is not None and tasks.has_process(pid)
 
@@ -1066,7 +1050,6 @@ class DurableLoop(KeyLoop):
         return ending
 
     def _finish(self, reason: Any) -> None:
-        """Save for the last time, and encode what is still unsaved for a successor."""
         if self.task_replies is not None:
             self.task_replies.unhandled.close_mailbox()
         failure = self._last_save(reason)

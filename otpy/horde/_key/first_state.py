@@ -34,7 +34,6 @@ NOT_SEARCHED = (type, ModuleType, Node, Process)
 
 
 def check_first_state(server: object, state: object) -> None:
-    """Raise ``TypeError`` if ``init`` returns ``self``, or a mutable attribute of ``self``."""
     if state is server:
         raise _stale_reference(server, "self")
     for name, value in attributes_of(server).items():

@@ -82,7 +82,6 @@ def _fresh_fields(cls: type) -> frozenset[str]:
 
 
 def _factories(cls: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the fields of a dataclass, an attrs class, a model or a Struct, and their factories."""
     for fields in ("__dataclass_fields__", "__pydantic_fields__"):
         for name, field in getattr(cls, fields, {}).items():
             yield name, field.default_factory

@@ -40,14 +40,12 @@ def graceful_stop(horde: LocalHorde) -> TreeTime | None:
 
 
 def is_in_ending_tree(horde: LocalHorde) -> bool:
-    """Return whether a supervisor above a horde is stopping, whether or not it was asked to."""
     proc = horde.node.procs.get(horde.pid)
     servers = () if proc is None else map(own_server, above(proc))
     return any(server is not None and server.is_stopping for server in servers)
 
 
 def is_in_use(loop: KeyLoop, stop: TreeTime) -> bool:
-    """Return whether a key has an unanswered call, or has had a request since the stop began."""
     has_had_request = loop.life.has_had_request and loop.last_request >= stop.began
     return has_had_request or bool(loop.proc.deferred)
 

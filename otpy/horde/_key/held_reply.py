@@ -17,8 +17,6 @@ from otpy.terms.values import is_hashable, type_of
 
 
 class HeldReply:
-    """The reply to one call, held back until the call's changes are saved."""
-
     __slots__ = ("_constant", "_value", "from_", "is_detached")
 
     def __init__(self, from_: From, value: Any, is_copy: bool = False) -> None:
@@ -59,7 +57,6 @@ class HeldReply:
         answer_later(me, self.from_, True, self.value())
 
     def is_wanted(self, me: Process) -> bool:
-        """Return whether the caller has not given up on its call to ``me``."""
         ref = self.from_.ref
         is_open = me.handling == self.from_ or ref in (me.deferred or ())
         return is_open and ref not in (me.cancelled or ())
@@ -75,7 +72,6 @@ class HeldFailure(HeldReply):
 
 
 def has_waiting_caller(me: Process, replies: Iterable[HeldReply]) -> bool:
-    """Return whether a caller waits for one of these replies, or for another call to ``me``."""
     callers = [reply.from_ for reply in replies if reply.is_wanted(me)]
     callers += [item.from_ for item in queued(me) if issubclass(type_of(item), Call)]
     if (handling := me.handling) is not None:
@@ -84,7 +80,6 @@ def has_waiting_caller(me: Process, replies: Iterable[HeldReply]) -> bool:
 
 
 def still_waits(me: Process, from_: From) -> bool:
-    """Return whether the sender of a call is still reachable and waiting for the reply."""
     node = me.node
     if node.is_here(from_.pid):
         caller = node.procs.get(from_.pid)

@@ -49,8 +49,6 @@ class KeyOptions:
 
 
 class LocalHorde(Member):
-    """The data of one horde server that other processes of the node may read."""
-
     def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
         super().__init__(options, me, is_identity)
         self.key_options = key_options
@@ -85,7 +83,6 @@ class LocalHorde(Member):
 
     @property
     def needs_entries(self) -> bool:
-        """True if every key needs a full entry in the replicated map, as other children do."""
         return self.places_each_key or self.is_stranded
 
     @property
@@ -102,19 +99,15 @@ class LocalHorde(Member):
 
     @property
     def takes_questions(self) -> bool:
-        """True if the horde server is running, and has not begun to stop."""
         return not self.is_leaving and self.pid in self.node.procs
 
     def server_for(self, identity: bytes) -> Pid:
-        """Return the horde server to ask first where a key runs."""
         self.has_keys = True  # a listing right after this request must ask the other nodes too
         is_known_here = identity in self.keys or self.children.is_listed(identity)
         return self.pid if is_known_here else self.directory.owner(identity) or self.pid
 
 
 class Hordes:
-    """The dynamic supervisors of hordes on one node."""
-
     def __init__(self) -> None:
         self.by_name: WeakValueDictionary[str, LocalHorde] = WeakValueDictionary()
         # Whether each horde has a database, by name; stopped hordes stay listed.
@@ -139,7 +132,6 @@ def find(node: Node, name: Name) -> LocalHorde:
 
 
 def _advice(node: Node, name: Name) -> str:
-    """Return what a caller can do about a horde that this node does not run."""
     advice = f"To run it, add horde.child_spec(name={shown(name)}, ...) to your children"
     if others := [one for one in list(node.own(Hordes).has_table) if one != local_key(name)]:
         advice = f"Did you mean {' or '.join(map(shown, others[:MOST_SUGGESTED]))}? {advice}"

@@ -48,13 +48,11 @@ class LocalKey(LocalChild):
 
     @property
     def child(self) -> KeyedChild:
-        """The class and the key."""
         child: KeyedChild = self.spec.start[1][1]
         return child
 
     @property
     def title(self) -> str:
-        """The class, the key and the horde, as log and error messages name them."""
         return described(*self.spec.start[1])
 
     @property
@@ -64,7 +62,6 @@ class LocalKey(LocalChild):
 
     @property
     def is_deleted(self) -> bool:
-        """True if the latest process has deleted the key."""
         return self.life is not None and self.life.phase == "deleted"
 
     @property

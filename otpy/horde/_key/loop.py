@@ -151,7 +151,6 @@ class KeyLoop(ChildLoop):
 
     @property
     def has_hand_off(self) -> bool:
-        """True if the class chooses the part of its state that moves and is saved."""
         return callback(self, "hand_off") is not None
 
     def local_child(self) -> LocalKey:
@@ -282,7 +281,6 @@ class KeyLoop(ChildLoop):
         return self._finish_handler(from_, handler(request, from_, state))
 
     def _finish_handler(self, from_: From, result: Any) -> Any:
-        """Wait for the result of a call's handler, and give it to ``_take_reply``."""
         result = self.completed(result)
         if self.is_async and is_awaitable(result):
             return self._take_awaited_reply(from_, result)
@@ -295,7 +293,6 @@ class KeyLoop(ChildLoop):
         return self._take_reply(from_, await result)
 
     def _take_reply(self, from_: From, result: Any) -> Any:
-        """Return the result of a call's handler, with a copy of its reply."""
         has_reply = issubclass(type_of(result), (Reply, Stop)) and result.reply is not UNSET
         if not has_reply or needs_no_copy(result.reply):
             return result
@@ -491,7 +488,6 @@ class KeyLoop(ChildLoop):
         return is_busy or self._has_timer() or self._awaits_request()
 
     def _awaits_request(self) -> bool:
-        """Return whether the request that started this key may still be on its way."""
         is_early = self.now() - self.last_request < ARRIVAL_TIME
         return self.local.is_requested and not self.life.has_had_request and is_early
 
@@ -551,7 +547,6 @@ class KeyLoop(ChildLoop):
         self.complete(Loop.run_terminate, self, reason)
 
     def _finish(self, reason: Any) -> None:
-        """Encode the state if the process ends for a move."""
         if self.life.is_moving and is_word(reason, SHUTDOWN):
             self._encode()
         elif is_shutdown(reason):
@@ -601,7 +596,6 @@ class KeyLoop(ChildLoop):
     # Helpers.
 
     def arm(self, seconds: float, step: Callable[[], None], kind: type[Step] = Step) -> Ref:
-        """Have this process call ``step`` after ``seconds``; return the timer's reference."""
         ref = self.proc.node.new_ref()
         if seconds < inf:
             self.proc.node.timers.arm(self.now() + seconds, ref, self.proc.pid, kind(step))
@@ -622,6 +616,5 @@ class KeyLoop(ChildLoop):
 
 
 def loop_of(node: Node, pid: Pid | None) -> KeyLoop | None:
-    """Return the loop of a key's process, or None if the pid is no live key on this node."""
     proc = None if pid is None else node.procs.get(pid)
     return proc.server if proc is not None and isinstance(proc.server, KeyLoop) else None

@@ -23,8 +23,6 @@ SLOW_SAVES = (
 
 
 class Overload:
-    """Tracks the cancelled calls of one key's process, and decides which calls to shed."""
-
     __slots__ = ("cancelled", "cls", "proc", "to_hand_back")
 
     def __init__(self, proc: Process, cls: type) -> None:
@@ -34,7 +32,6 @@ class Overload:
         self.to_hand_back = 0
 
     def sheds(self, call: Call) -> bool:
-        """Decline a call if the key is overloaded; return whether it was declined."""
         queued = unread(self.proc)
         if call.from_.ref in self.cancelled and (self.to_hand_back or queued >= LONG_QUEUE):
             self.cancelled.discard(call.from_.ref)

@@ -37,8 +37,6 @@ class Difference(NamedTuple):
 
 
 class _Slots:
-    """A live view of the values in an object's slots."""
-
     def __init__(self, owner: object) -> None:
         self.owner = owner
 

@@ -136,7 +136,6 @@ class KeyReceipts:
         self._answer(_from_receipt(from_, once, receipt.reply))
 
     def answers_later(self, from_: From) -> None:
-        """Note that a callback has handled a call without a reply."""
         if (call := self.open.get(from_)) is not None:
             self._save(call.once, None)
 

@@ -152,7 +152,6 @@ class Saving:
         self.fail_callers(self.doubt)
 
     def fail_callers(self, reason: Any) -> None:
-        """Fail the calls whose replies are waiting for a save."""
         for waiter in self.life.take_waiters():
             if isinstance(waiter, HeldReply):
                 answer_later(current(), waiter.from_, False, reason)
@@ -198,7 +197,6 @@ class Saving:
         return all(last is written for last in self.life.gate.unsaved[-1:])
 
     def flush_after_kill(self) -> None:
-        """Try once to save the latest snapshot of a process that was killed."""
         for last in self.life.gate.unsaved[-1:]:
             with suppress(StoreError, Refused, Superseded):  # the horde reports what stays unsaved
                 self.store.save(last, ())

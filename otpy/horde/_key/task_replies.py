@@ -46,8 +46,6 @@ class TaskReply:
 
 
 class TaskReplies:
-    """Orders the replies that are given for a key outside its callbacks."""
-
     def __init__(self, loop: "DurableLoop") -> None:
         self.loop = loop
         self.proc = loop.proc
@@ -151,7 +149,6 @@ class UnhandledMessages:
         return frozenset([sender.pid, *(x for x in above if x.number > self.proc.pid.number)])
 
     def record_senders(self) -> None:
-        """Note the sender of each further message."""
         limit_of(self.proc).on_arrival = self._arrived
 
     def _arrived(self, item: Any, sender: Process | None) -> None:
@@ -187,7 +184,6 @@ class UnhandledMessages:
                 self.misses_unknown_sender = True
 
     def may_have_one_of(self, senders: Family) -> bool:
-        """Return whether one of these processes may have sent an unhandled message."""
         self._find_unrecorded()
         return self.misses_unknown_sender or any(senders & one for _, one in self.arrivals[:])
 

@@ -205,7 +205,6 @@ class KeyTasks:
             LOG.warning(text, task.name, self.loop.local.title, error)
 
     def has_process(self, pid: Pid) -> bool:
-        """Return whether a process runs one of this key's tasks, or was started by such a task."""
         if (proc := self.node.procs.get(pid)) is None:
             return False
         family = {pid, *proc.callers, *proc.ancestors}

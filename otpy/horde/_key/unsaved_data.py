@@ -156,15 +156,11 @@ class ClassWatch:
 
 
 class ClassWatches(dict[type, ClassWatch]):
-    """A node's watches, by class."""
-
     def __missing__(self, cls: type) -> ClassWatch:
         return self.setdefault(cls, ClassWatch(cls))
 
 
 class ServerClass:
-    """What a node knows about one class of durable servers."""
-
     def __init__(self, cls: type, node_watches: ClassWatches) -> None:
         self.cls = cls
         self.classes = own_classes(cls)
@@ -202,19 +198,15 @@ class ServerClass:
         return names_in(self.cls, ["hand_off"])
 
     def may_change(self, owner: type, name: str) -> bool:
-        """Return whether an attribute of a class is transient, or is kept by ``save_state``."""
         return name in self.transient or (owner in self.classes and name in self._store_names)
 
     def uses(self, cls: type, state: object) -> bool:
-        """Return whether a class is that of the server, or of a part of its state."""
         if cls in self.classes:
             return True
         return any(cls in one.__mro__ for one in _classes_in(state))
 
 
 class ServerClasses(dict[type, ServerClass]):
-    """A node's classes of durable servers, which share the watches of their classes."""
-
     def __init__(self) -> None:
         self.watches = ClassWatches()
 
@@ -325,7 +317,6 @@ class DataGuard:
         return True
 
     def _is_shared(self, value: object) -> bool:
-        """Return whether a value is also a global variable or an attribute of a class."""
         cls = type(self.server)
         modules = [one for name, one in sys.modules.copy().items() if is_of_program(name, cls)]
         variables = [x for one in modules for x in dict_of(one).copy().values()]

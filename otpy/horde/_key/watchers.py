@@ -75,7 +75,6 @@ class KeyWatchers:
             self._queue(request)
 
     def note_change(self) -> None:
-        """Schedule all watched requests to run again if the state has changed."""
         if (version := self._version()) != self.version:
             self.version = version
             for request in self.waiting:
@@ -90,7 +89,6 @@ class KeyWatchers:
         return loop.proc.pid, has_row, b"%b%r" % (digest or b"", loop.life.alarm_time)
 
     def drop_cancelled(self) -> None:
-        """Forget the watchers that have cancelled their calls."""
         owed = self.loop.proc.deferred or {}
         for request, groups in [*self.waiting.items()]:
             for group in groups.values():

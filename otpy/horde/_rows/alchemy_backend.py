@@ -12,8 +12,6 @@ DRIVERS = {"postgresql": "+psycopg", "mysql": "+pymysql", "mariadb": "+pymysql"}
 
 
 class AlchemyBackend:
-    """Converts values for one database, without a connection to it."""
-
     def __init__(self, vendor: str, is_mariadb: bool) -> None:
         self.dialect = _dialect(vendor)
         # A program can reach MariaDB as "mysql" or as "mariadb", and each has its own variants.

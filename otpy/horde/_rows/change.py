@@ -50,7 +50,6 @@ class RowChange(NamedTuple):
 
     @property
     def size(self) -> int:
-        """About how many bytes the values have."""
         values = (*self.updated.values(), *self.rest.values())
         texts = (one.encode() if type(one) is str else one for one in values)
         return sum(len(one) for one in texts if type(one) is bytes)

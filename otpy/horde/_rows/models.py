@@ -54,18 +54,15 @@ class Model:
         return field
 
     def key_type(self, column: str) -> type | None:
-        """Return the Python type of a key column, or None if the model does not define it."""
         return None
 
     def backend(self, vendor: str, ask: Ask) -> Any:
         """Return the library's description of the database, for converting values. May block."""
 
     def defaults(self, given: Values, backend: Any) -> Values:
-        """Return the default values of a new row, for the columns that are not in ``given``."""
         return {}
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
-        """Convert ``value`` to the form that the database driver expects for ``column``."""
         if type(value) not in PLAIN:
             raise TypeError(
                 f"a table that is given only by its name takes no {type_name(value)}; convert the "
@@ -75,7 +72,6 @@ class Model:
         return value
 
     def from_database(self, column: str, value: Any, backend: Any) -> Any:
-        """Convert the stored value of a key column back to its Python value."""
         return value
 
     def _among(self, columns: Mapping[str, str], field: str) -> str:
@@ -179,7 +175,6 @@ class DjangoModel(Model):
         return value if convert is None else convert(value, None, backend)
 
     def _target(self, column: str) -> Any:
-        """Return the field of a column, or for a foreign key the field that it refers to."""
         field = self.fields[column]
         while field.is_relation:
             field = field.target_field

@@ -16,7 +16,6 @@ LOOPS = (ast.For, ast.While)
 
 
 def check_returns(function: Any) -> None:
-    """Raise ``BadArgument`` if a function can reach its end or has a bare ``return``."""
     try:
         code = _underlying(function).__code__
         source = inspect.getsource(code)
@@ -40,7 +39,6 @@ def check_returns(function: Any) -> None:
 
 
 def _underlying(function: Any) -> Any:
-    """Return the function behind a decorator, a ``partial`` or a callable object."""
     function = inspect.unwrap(function)
     if issubclass(type(function), partial):
         return _underlying(function.func)

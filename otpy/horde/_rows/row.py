@@ -101,25 +101,20 @@ def _takes_one_argument(function: Any) -> bool:
 
 
 def rows_of(cls: type) -> list[Row]:
-    """Return the attributes of a class that are a ``Row``."""
     attributes = ChainMap(*(vars(one).copy() for one in cls.__mro__))
     return [one for one in attributes.values() if issubclass(type_of(one), Row)]
 
 
 def row_of(cls: type) -> Row | None:
-    """Return the ``Row`` of a class, if it has one."""
     return next(iter(rows_of(cls)), None)
 
 
 class ClassRows(dict[type, list[Row]]):
-    """A node's cache of ``rows_of``."""
-
     def __missing__(self, cls: type) -> list[Row]:
         return self.setdefault(cls, rows_of(cls))
 
 
 def check_rows_of(cls: type, rows: list[Row], horde_without_store: str | None = None) -> None:
-    """Raise ``BadArgument`` unless the rows of a class can be written."""
     if len(rows) > 1:
         raise BadArgument(f"{class_name(cls)} has both {rows[0]} and {rows[1]}; keep one of them")
     if rows and has_callbacks(cls):

@@ -90,7 +90,6 @@ class UserTable:
     # Converting a key and a state to a row.
 
     def values(self, state: Any) -> Values | None:
-        """Return the result of the user's function, by column."""
         try:
             values = self.function(state)
         except Exception as error:

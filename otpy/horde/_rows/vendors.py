@@ -21,8 +21,6 @@ NAME = re.compile(r"""[^"`%:;\0]+""")  # the names that can be quoted without es
 
 
 class Vendor(ABC):
-    """One kind of database."""
-
     name: str  # the database's name in Django and SQLAlchemy
     columns: str  # the query for the name and the type of each column
     # The query for the columns of all unique indexes. It returns (column, index, is primary key).
@@ -83,7 +81,6 @@ class PostgresVendor(Vendor):
 
     @staticmethod
     def bound(sql: str, parameters: tuple[Any, ...]) -> str:
-        """Return a statement with its parameters in place."""
         return sql % tuple(
             rf"E'\\x{one.hex()}'::bytea" if type(one) is bytes else one for one in parameters
         )

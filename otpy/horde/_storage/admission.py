@@ -70,7 +70,6 @@ class RowAdmission:
     # Classes.
 
     def class_refusal(self, table: Table, cls: type) -> str | None:
-        """Return why the servers of a class may not start without a row, or None."""
         if cls in self.searched:
             return None
         names = self.names.of(cls)
@@ -86,7 +85,6 @@ class RowAdmission:
         return None
 
     def check(self, table: Table, cls: type) -> None:
-        """Raise ``RowRefused`` if the class's servers would be refused."""
         if (refusal := self.class_refusal(table, cls)) is not None:
             raise RowRefused(refusal)
 
@@ -125,7 +123,6 @@ class RowAdmission:
         return (cls := row.owner(self.names)) is not None and issubclass(cls, GenServer)
 
     def _is_missing(self, row: Columns) -> bool:
-        """Return whether the class of a row is neither loaded nor in a file of the program."""
         if self._is_loaded(row):
             return False
         module, _, qualname = row.name().partition(":")
@@ -145,7 +142,6 @@ class RowAdmission:
     # Keys.
 
     def twins(self, child: KeyedChild) -> list[bytes]:
-        """Return the identities that the rows of a server's twins would have."""
         cls, key = child
         _, *others = self.searched.get(cls) or self.names.of(cls).names
         identities = [encode_key((cls, twin)) for twin in twins_of(key)]
@@ -232,7 +228,6 @@ def _has_qualname(cls: type, name: str) -> bool:
 
 
 def server_classes() -> list[type]:
-    """Return ``GenServer`` and all its loaded subclasses."""
     classes: list[type] = [GenServer]
     for one in classes:  # the list grows meanwhile
         classes += type.__subclasses__(one)
@@ -240,7 +235,6 @@ def server_classes() -> list[type]:
 
 
 def _neighbours_of(cls: type) -> list[str]:
-    """Return the stored names of the program's other server classes."""
     names: set[str] = set()
     for one in server_classes():
         if one is not cls and not is_of_otpy(one):
@@ -302,12 +296,10 @@ def _parts(key: Any) -> Iterator[Any]:
 
 
 def _rebuilt(key: Any, parts: Iterator[Any]) -> Any:
-    """Return a key with the nesting of ``key``, and with ``parts`` as its values."""
     return tuple(_rebuilt(item, parts) for item in key) if is_tuple(key) else next(parts)
 
 
 def _converted(part: object) -> str | int | UUID | None:
-    """Return the string of an int or a UUID, or the int or UUID whose string is ``part``."""
     if isinstance(part, UUID) or (isinstance(part, int) and abs(part) < 10**MAX_LENGTH):
         return str(part)
     if isinstance(part, str) and len(part.removeprefix("-")) <= MAX_LENGTH:

@@ -59,7 +59,6 @@ def _row_id(prefix: str, identity: bytes, request_id: str) -> str:
 
 
 def row_ids(table: Table, identity: bytes, request_ids: Sequence[str]) -> list[str]:
-    """Return the ids of the rows in which a server's receipts for ``request_ids`` are archived."""
     prefix = _prefix(table)
     return [_row_id(prefix, identity, id_) for id_ in request_ids]
 

@@ -79,7 +79,6 @@ class Setbacks:
         return [groups[number] for number in sorted(groups)]
 
     def forget(self, ids: list[str]) -> None:
-        """Forget the failures of rows that have now been written."""
         if self._locked or self._groups:
             for id_ in ids:
                 self._locked.discard(id_)
@@ -118,7 +117,6 @@ def _locked(id_: str, rows: UserRows) -> Locked:
 
 
 def _shapes(changes: list[Change], rows: UserRows) -> list[list[Change]]:
-    """Group the changes that write to a user's table by that table and its columns."""
     groups = defaultdict[tuple[str, ...], list[Change]](list)
     for one in changes:
         if one.id in rows:

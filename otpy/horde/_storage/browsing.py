@@ -57,12 +57,10 @@ class Columns(NamedTuple):
         return name_in(self.identity) if _intact(self.identity, self.id) else ""
 
     def owner(self, names: RowNames) -> type | None:
-        """Return the class to which the row belongs, or None if that class is not loaded."""
         return names.class_of(self.name(), owner_marks(self.tag))
 
 
 def prefixes(names: RowNames, table: Table, cls: type) -> list[str]:
-    """Return the prefixes of the row ids of ``cls``, one for each name of the class."""
     return [table._prefix(write((NAMED, name))) for name in names.of(cls).names]
 
 
@@ -100,7 +98,6 @@ def samples(names: RowNames, table: Table) -> Rows:
 
 
 def count(table: Table, prefix: str) -> int:
-    """Return the number of rows whose ids begin with ``prefix``."""
     with table._request() as sql:
         query = f"SELECT count(*) FROM otpy_keys WHERE {IN_RANGE}"
         return int(sql.ask(query, after=prefix, last=_end(prefix))[0][0])
@@ -173,7 +170,6 @@ def rows_of_ids(table: Table, ids: list[str]) -> Rows:
 
 
 def rows_of_identity(table: Table, identity: bytes) -> Rows:
-    """Return a list with the row of one server, or an empty list if the server has no row."""
     return rows_of_id(table, table._id(identity))
 
 

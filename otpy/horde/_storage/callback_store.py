@@ -38,8 +38,6 @@ Found = tuple[Any, int]  # a state and its version
 
 
 class CallbackStore(Store):
-    """The store of one process whose class defines ``load_state`` and ``save_state``."""
-
     is_table = False
 
     def __init__(self, turns: Turns, liveness: Liveness, child: KeyedChild) -> None:

@@ -41,8 +41,6 @@ NO_OFFSET = Offset(0.0, 0.0)
 
 
 class ClockCheck:
-    """Warns once of each new offset between the clocks, for all hordes with one database."""
-
     def __init__(self, horde: str) -> None:
         self._horde = horde
         self._lock = RLock()
@@ -50,7 +48,6 @@ class ClockCheck:
         self._warned_at = deque([-inf] * MAX_WARNINGS, maxlen=MAX_WARNINGS)
 
     def note(self, asked_at: float, database_time: float, answered_at: float) -> None:
-        """Compare the time in an answer of the database with the node's times around the query."""
         if is_test_program() or frozen_now() is not None:
             return
         # If the node's clock was set back during the query, the answer seems to come first.
@@ -60,7 +57,6 @@ class ClockCheck:
             LOG.warning(WARNING, seconds, "ahead of" if offset.least > 0 else "behind", self._horde)
 
     def _is_news(self, offset: Offset) -> bool:
-        """Return whether ``offset`` needs a warning, and if so, record it as reported."""
         now = clocks.monotonic()
         with self._lock:
             # Only half the tolerance counts as corrected, so that an offset near the limit is not

@@ -70,12 +70,10 @@ class Lane:
         return self.kind == "write" and bool(self.client.table.user_tables)
 
     def remove(self, job: Job) -> None:
-        """Remove a job, if it is still waiting."""
         self._drain_arrivals()
         self.waiting.pop(job, None)
 
     def take(self) -> list[Job]:
-        """Remove and return the next batch."""
         self._drain_arrivals()
         waiting = self.waiting
         jobs = dict[object, Job]()

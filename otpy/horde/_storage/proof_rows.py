@@ -14,19 +14,16 @@ MAX_ROWS = 100_000
 
 
 def new_proof(wall: float, random: int) -> Write:
-    """Return the write that inserts a random row for another node to find."""
     tag = f"{random:032x}"
     row = StateRow(encode_stored(None), tag, None, 0)
     return Write(encode_key((PROOF, (int(wall), tag))), (GenServer, PROOF), None, row)
 
 
 def is_proof(identity: bytes) -> bool:
-    """Return whether a row was written by ``new_proof`` rather than by a durable server."""
     return bytes(PARTS.decode(identity)[1]) == encode_key(PROOF)
 
 
 def removal(proof: Write) -> Write:
-    """Return the write that deletes a proof. ``proof`` is the result of ``new_proof``."""
     assert proof.row is not None
     return proof._replace(expected=proof.row.tag, row=None)
 

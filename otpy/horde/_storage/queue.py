@@ -119,7 +119,6 @@ class TableQueue:
         return tags
 
     def submit(self, kind: Kind, jobs: list[Job]) -> None:
-        """Queue jobs together, without waiting for them."""
         lane = self.lanes[kind]
         lane.arrivals.extend(jobs)
         self.workers.call(lane)

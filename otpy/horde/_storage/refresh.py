@@ -59,7 +59,6 @@ class Refresh:
         self.without_row: set[str] = set()
 
     def step(self, cursor: Any) -> RefreshedPage:
-        """Process the page at ``cursor``, or the first page if ``cursor`` is None."""
         prefixes, after = cursor or (self.prefixes, None)
         return self._write_page(prefixes, after) if prefixes else self._find_orphans(after)
 

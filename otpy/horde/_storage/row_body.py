@@ -22,15 +22,12 @@ _DECODER = msgspec.msgpack.Decoder(_Rest)
 
 
 class Body(NamedTuple):
-    """The contents of a server's row: its encoded state, its alarm, and its tasks and receipts."""
-
     state: bytes
     alarm: float | None
     books: Books
 
 
 def packed(body: Body) -> bytes:
-    """Encode ``body`` for the column ``state``."""
     state, alarm, books = body
     if books.is_empty:
         return state
@@ -51,7 +48,6 @@ def unpacked(column: bytes, alarm: float | None) -> Body:
 
 
 def converted(body: Body, convert: Callable[[bytes], bytes]) -> Body:
-    """Return ``body`` with ``convert`` applied to the state and to every other encoded value."""
     state, alarm, books = body
     if books.is_empty:
         return Body(convert(state), alarm, books)

@@ -78,7 +78,6 @@ class RowChecks:
         return tags
 
     def _wait(self, job: Job, ask: Callable[[Job], object]) -> object:
-        """Wait for a worker to run a row check, and report a problem if it fails or times out."""
         queue = self.queue
         with self.lock:
             self.pending[job] = None

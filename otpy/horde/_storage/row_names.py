@@ -38,13 +38,11 @@ Found = StateRow | StoreError | None
 
 
 def name_in(identity: bytes) -> str:
-    """Return the ``module:qualname`` in the identity of a key."""
     name: str = read(PARTS.decode(identity)[1])[1]
     return name
 
 
 def renamed(identity: bytes, name: str) -> bytes:
-    """Return the identity of the same key under another name of its class."""
     code, _, key = PARTS.decode(identity)
     return write((code, (NAMED, name), key))
 
@@ -60,7 +58,6 @@ def loaded_rows(table: Table, identities: list[bytes]) -> dict[bytes, Found]:
 
 
 def is_of_script(name: str) -> bool:
-    """Return whether a class name belongs to a script, as ``__main__:Cart`` does."""
     return name.partition(":")[0] in MAIN
 
 
@@ -169,7 +166,6 @@ class RowNames:
         return owned
 
     def script_refusal(self, cls: type, name: str) -> str:
-        """Return the error for a class whose rows under ``name`` may be another script's."""
         return (
             f"the saved states of {name} may belong to another script. If they belong to "
             f"{class_name(cls)}, for example because you have renamed its file, put "

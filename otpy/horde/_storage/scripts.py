@@ -74,12 +74,10 @@ def tag_suffix(owner: frozenset[str], writer: frozenset[str]) -> str:
 
 
 def owner_marks(tag: str) -> frozenset[str]:
-    """Return the digests in ``tag`` that identify the file which defines the row's class."""
     return _marks(tag, 1)
 
 
 def writer_marks(tag: str) -> frozenset[str]:
-    """Return the digests in ``tag`` that identify the script which saved the row."""
     return _marks(tag, 2)
 
 

@@ -20,8 +20,6 @@ from otpy.terms.errors import StoreRefused
 
 
 class Storage:
-    """The queue for the horde's table, if any, and the limit on concurrent store callbacks."""
-
     def __init__(
         self,
         server: Process,
@@ -46,7 +44,6 @@ class Storage:
         self.callback_saved_at = -inf
 
     def store_of(self, child: KeyedChild, identity: bytes) -> Store | None:
-        """Return the store for a server's new process, or None if the server is not durable."""
         if has_callbacks(child[0]):
             return CallbackStore(self.turns, self.liveness, child)
         if self.checks is None:

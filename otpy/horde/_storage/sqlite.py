@@ -187,6 +187,5 @@ def _current_timestamp() -> str:
 
 
 def twin_of(scheduler: Any) -> Twin:
-    """Return the database of the simulation that has this scheduler."""
     twins: dict[type, Twin] = scheduler.twins
     return twins.get(Twin) or twins.setdefault(Twin, Twin())

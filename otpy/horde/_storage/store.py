@@ -34,7 +34,6 @@ class Refused(OtpyError):
 
     @property
     def with_advice(self) -> str:
-        """The cause followed by the advice, for the caller's error and for one log entry."""
         return str(self) if self.advice is None else f"{self}. {self.advice}"
 
 
@@ -125,7 +124,6 @@ class Store(ABC):
         """Note the instance of the user's class, which ``sys.change_code`` may replace."""
 
     def new_job(self, subject: Any) -> Job:
-        """Return a new job, which ``give_up`` can cancel."""
         if self.has_given_up:
             raise StoreError(GIVEN_UP)
         job = self.job = Job(subject)
@@ -142,5 +140,4 @@ class Store(ABC):
 
 
 def digest_of(data: bytes | None) -> bytes | None:
-    """Return the hash by which encoded states are compared."""
     return None if data is None else blake2b(data, digest_size=16).digest()

@@ -21,8 +21,6 @@ COUNTED_BYTES = 2**20  # bytes of rows after which a report stops reading to cou
 
 
 class Trouble(NamedTuple):
-    """An example of a horde's failed or stuck tasks, and their total number."""
-
     key: str | None  # None if no example was found
     task: Task | None  # None if the row cannot be read
     total: int
@@ -30,7 +28,6 @@ class Trouble(NamedTuple):
 
 
 def books_in(row: StateRow | StoreError | None) -> Books | None:
-    """Return the saved tasks and receipts in a row, or None if they cannot be read."""
     if not isinstance(row, StateRow):
         return NO_BOOKS if row is None else None
     try:
@@ -40,7 +37,6 @@ def books_in(row: StateRow | StoreError | None) -> Books | None:
 
 
 def request_ids(table: Table, identities: Sequence[bytes]) -> list[list[str] | None]:
-    """Return the ids of the saved requests in each row, with None for an unreadable row."""
     return [
         None if books is None else [x.request_id for x in books.tasks.values() if x.receiver]
         for books in map(books_in, table.load(identities))
@@ -107,7 +103,6 @@ def remove_row(table: Table, identity: bytes, cls: type | None) -> None:
 
 
 def _remove(table: Table, identity: bytes, cls: Any, key: Any) -> None:
-    """Delete a server's row in ``otpy_keys``, and its row in the user's table if it has one."""
     row = cls and row_of(cls)
     if row is None or (change := table.user_table(row).change(key, None)) is None:
         return table.remove(identity)
@@ -141,7 +136,6 @@ def trouble_text(key: str | None, task: Task | None, total: int, is_exact: bool)
 
 
 def last_error(task: Task) -> str | None:
-    """Return a task's latest error, or an explanation if the task is stuck without an error."""
     if task.is_troubled and task.at is not None and not task.blocks:
         return "its method crashes" if task.deliveries else "its attempts end with their node"
     return task.error

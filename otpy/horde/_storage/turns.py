@@ -31,8 +31,6 @@ STORE_CONCURRENCY: int = DefaultLimit(16)
 
 
 class Turn(NamedTuple):
-    """The permission of one running callback to use the store."""
-
     turns: "Turns"
     job: Job
 

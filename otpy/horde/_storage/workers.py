@@ -45,15 +45,12 @@ class Worker:
         self.monitored: Pid | None = None
 
     def table_for(self, client: Client) -> Table:
-        """Return the table of a horde, on this worker's connection."""
         if client is not self.client:
             self.client, self.table = client, client.table.succeeding(self.table)
         return self.table
 
 
 class Workers:
-    """The workers for one database on one node."""
-
     def __init__(self, node: Node) -> None:
         self.node = node
         self.lock = RLock()
@@ -70,7 +67,6 @@ class Workers:
     # Methods for the hordes.
 
     def join(self, server: Pid, table: Table, concurrency: int) -> Client:
-        """Add a horde."""
         with self.lock:
             self.clients = dict.fromkeys(self._living_clients())
             if (other := next(iter(self.clients), None)) is not None:
@@ -329,7 +325,6 @@ class WorkersByDatabase:
         self.has_waited_in_vain = False  # True once a database has not answered a horde's start
 
     def get(self, node: Node, database: Hashable) -> Workers:
-        """Return the workers for a ``Table.database``."""
         new = Workers(node)
         with self._lock:
             return new if database is None else self._shared.setdefault(database, new)

@@ -100,7 +100,6 @@ def why_unfit(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]) ->
 
 
 def stored_or_empty(value: Any) -> bytes:
-    """Encode a result, an error or a reply; return empty bytes if it cannot be stored."""
     try:
         return encode_whole(value)
     except NotSendable:

@@ -21,7 +21,6 @@ PLACEHOLDER = "outcome"  # unlike None, this is not taken for the parameter's de
 
 
 def unwrapped(given: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
-    """Return a function and the arguments that ``functools.partial`` has bound to it."""
     if type_of(given) is not partial:
         return given, (), {}
     return given.func, given.args, given.keywords
@@ -61,7 +60,6 @@ def saved_request(request: MethodCall, parameter: str | None = None) -> bytes:
 
 
 def why_unknown(cls: Server, request: MethodCall) -> str | None:
-    """Return why a class would refuse a request, or None."""
     method = cls._otpy_methods.get(request.name)
     if method is None:
         return f"{cls.__qualname__} has no request {request.name!r}"

@@ -43,7 +43,6 @@ class TaskOptions:
     shutdown: float | None = None
 
     def is_failure(self, task: Task, result: Any) -> bool:
-        """Return whether ``retry`` rejects a result."""
         return self.retry is not None and bool(_ask(self.retry, _state(task, result, None)))
 
     def pause(self, task: Task, result: Any, error: BaseException | None) -> float | None:
@@ -67,7 +66,6 @@ class TaskOptions:
 
 
 def _ask(policy: "Wait | Condition", state: "RetryCallState") -> Any:
-    """Return the answer of a policy, which may be async."""
     answer: Any = policy(state)
     return process.await_coroutine(_awaited(answer)) if is_awaitable(answer) else answer
 
@@ -93,7 +91,6 @@ def _state(task: Task, result: Any, error: BaseException | None) -> "RetryCallSt
 
 
 def options_of(function: object) -> TaskOptions:
-    """Return the options that a function has declared, or the defaults."""
     return getattr(function, ATTRIBUTE, None) or TaskOptions()
 
 

@@ -105,7 +105,6 @@ class Room:
                     pool.send_to_back(key)
 
     def take(self, need: Need, tasks: int) -> bool:
-        """Count one attempt with ``tasks`` tasks toward the limits; return False if at a limit."""
         return self._pool(need.name).take(need, tasks)
 
     def wait(self, key: bytes, waiter: WaitingKey, waits: Iterable[Wait]) -> None:
@@ -130,17 +129,14 @@ class Room:
                 pool.give_turn(name)
 
     def waiter(self, key: bytes) -> WaitingKey | None:
-        """Return the waiter that represents a key in the queues, or None if it is not queued."""
         tickets = self.functions.tickets.get(key) or self.requests.tickets.get(key)
         return tickets[0].waiter if tickets else None
 
     def is_queued(self, key: bytes, waits: Iterable[Wait]) -> bool:
-        """Return whether a key is in all of these queues."""
         names = {one.queue.need.name for pool in self.pools for one in pool.tickets.get(key, ())}
         return all(wait.need.name in names for wait in waits)
 
     def has_offer(self, key: bytes) -> bool:
-        """Return whether a place is reserved for one of a key's tasks."""
         return key in self.functions.offered or key in self.requests.offered
 
     def waited(self, need: Need, due_at: float) -> float:
@@ -149,7 +145,6 @@ class Room:
         return 0.0 if queue is None else max(0.0, self.wall() - max(due_at, queue.full_since))
 
     def backlog(self) -> list[Wait]:
-        """Return for each function how many tasks wait, and since when the oldest one is due."""
         with self.lock:
             queues = self.functions.queues.values()
             return list(Wait(one.need, one.oldest(), one.tasks) for one in queues if one.tasks)

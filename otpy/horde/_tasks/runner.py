@@ -177,7 +177,6 @@ class TaskRunner:
         return None
 
     def drop(self, run: Run) -> None:
-        """Forget an attempt, and kill its processes if the attempt is still running."""
         with self.lock:
             if self.runs.get(run.tasks[0].id) is run:
                 del self.runs[run.tasks[0].id]
@@ -215,7 +214,6 @@ class TaskRunner:
         self._warn_of_overdue()
 
     def _has_vanished(self, run: Run) -> bool:
-        """Return whether an attempt's process has ended unexpectedly, without an outcome."""
         has_ended = bool(run.pids) and run.pids[0] not in self.node.procs
         return has_ended and run.outcomes is None and not run.is_interrupted
 
@@ -241,7 +239,6 @@ class TaskRunner:
             )
 
     def load(self) -> dict[tuple[str, str], TaskLoad]:
-        """Return the tasks that run or wait, by horde and function."""
         running = Counter(x.need.name for x in self.running_functions() if x.outcomes is None)
         loads = {name: TaskLoad(count, 0, 0.0) for name, count in running.items()}
         for (name, *_), since, count in self.room.backlog():
@@ -258,7 +255,6 @@ class TaskRunner:
 
 
 def _word_for(outcome: Outcome) -> str:
-    """Return what the metrics call the end of an attempt."""
     if isinstance(outcome, Ended):
         return "done" if outcome.is_success else "failed"
     if isinstance(outcome, Failed):

@@ -20,18 +20,15 @@ def saved_trace(is_delayed: bool) -> str | None:
 
 
 def span_of(name: str, saved: str | None) -> AbstractContextManager[None]:
-    """Return the span of one attempt of a task."""
     if (tracer := TRACING.tracer) is None:
         return nullcontext()
     return tracer.resume(name, saved and saved.removeprefix(LINK), is_link(saved))
 
 
 def note_error(error: BaseException) -> None:
-    """Note in the span of the current attempt that it has failed."""
     if (tracer := TRACING.tracer) is not None:
         tracer.note_error(error)
 
 
 def is_link(saved: str | None) -> bool:
-    """Return whether a task has yet to begin its own trace."""
     return saved is not None and saved.startswith(LINK)

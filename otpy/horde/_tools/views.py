@@ -95,7 +95,6 @@ def _of_task(task: StoredTask) -> View:
 
 
 def detailed(names: RowNames, row: Columns) -> View:
-    """Describe a key with the text of its state."""
     view = listed(names, row) | {"state": None, "state_bytes": None}
     try:
         cls = class_in(names, row)
@@ -136,7 +135,6 @@ def _iso(seconds: float | None) -> str | None:
 
 
 def formats_status(cls: Any) -> bool:
-    """Return whether a class has its own ``format_status``."""
     return cls.format_status is not vars(GenServer)["format_status"]
 
 
@@ -160,8 +158,6 @@ def _visible(cls: Any, state: Any) -> Any:
 
 
 class JsonForm:
-    """Converts values to JSON data, and notes in ``has_hidden`` whether it has hidden a secret."""
-
     def __init__(self, with_secrets: bool) -> None:
         self.with_secrets = with_secrets
         self.has_hidden = False

@@ -19,8 +19,6 @@ CALLERS_PATIENCE = 5.0  # seconds of failing starts after which callers get the 
 
 @dataclass(slots=True)
 class FailedStarts:
-    """The consecutive failed starts of one key."""
-
     since: float
     used_at: float  # when a request last waited for the key
     reason: Any = None  # why the latest start failed
@@ -41,5 +39,4 @@ class FailedStarts:
         return True
 
     def is_idle(self, now: float, idle_timeout: float | None) -> bool:
-        """Return whether no request has waited for the key within the last ``idle_timeout``."""
         return idle_timeout is not None and now >= self.used_at + idle_timeout

@@ -94,14 +94,12 @@ class KeyRecords:
         return True
 
     def clear_active(self, identity: bytes) -> bool:
-        """Undo ``set_active``; return whether the map has changed."""
         if self.active.pop(identity, None) is None:
             return False
         self.map.delete((ACTIVE, identity))
         return True
 
     def set_timed(self, identity: bytes) -> bool:
-        """Mark a key as kept running by a timer; return whether the map has changed."""
         if identity in self.timed:
             return False
         self.timed[identity] = None
@@ -109,7 +107,6 @@ class KeyRecords:
         return True
 
     def clear_timed(self, identity: bytes) -> bool:
-        """Undo ``set_timed``; return whether the map has changed."""
         if identity not in self.timed:
             return False
         del self.timed[identity]
@@ -117,14 +114,12 @@ class KeyRecords:
         return True
 
     def next_timed(self, count: int) -> list[bytes]:
-        """Return the next ``count`` keys that ``set_timed`` has marked, in an endless rotation."""
         batch = list(islice(self.timed, count))
         for identity in batch:
             self.timed.move_to_end(identity)
         return batch
 
     def pack(self, moved: Moved) -> None:
-        """Add a moving key to the parcel that the next ``write`` creates for its shard."""
         self.packing.setdefault(shard_of(moved.identity), []).append(moved)
         self.packed_bytes += len(moved.data or b"")
 
@@ -139,7 +134,6 @@ class KeyRecords:
             self.map.put(key, (shard, _encode(keys)))
 
     def take(self, shards: int) -> Iterator[Moved]:
-        """Remove the parcels of a set of shards, and yield their keys."""
         if not shards & self.parcel_shards:  # the usual case, which needs no scan
             return
         for key in [key for key, shard in self.parcels.items() if shards >> shard & 1]:
@@ -148,7 +142,6 @@ class KeyRecords:
             self.map.delete(key)
 
     def waiting(self) -> Iterator[Moved]:
-        """Yield the keys of all parcels."""
         for key in self.parcels:
             yield from self._read(key)
 

@@ -115,7 +115,6 @@ class Life:
 
     @property
     def is_moving(self) -> bool:
-        """True once ``hurry`` has announced that the key will move to another node."""
         return self.refuses_from < inf
 
     @property
@@ -129,7 +128,6 @@ class Life:
         return self.ending == "outdated"
 
     def started(self) -> None:
-        """Note that ``init`` has succeeded."""
         self._on("started")
 
     def hurry(self, now: float) -> None:
@@ -214,7 +212,6 @@ class SavedLife(Life):
     # The start.
 
     def found_row(self, alarm: Alarm, books: Books = NO_BOOKS) -> None:
-        """Adopt the alarm, tasks and receipts of the loaded row, or of the previous process."""
         self._on("loaded")
         self.is_new = False
         self.books = self.gate.saved_books = books
@@ -258,7 +255,6 @@ class SavedLife(Life):
         self.must_check_row &= not is_for_request
 
     def reloaded(self, alarm: Alarm, books: Books, digest: bytes | None) -> None:
-        """Adopt the alarm, tasks, receipts and state digest that another process has saved."""
         self.is_new = False
         self.alarm = self.gate.saved_alarm = alarm
         self.attempt = None
@@ -293,15 +289,12 @@ class SavedLife(Life):
             self.batch_ends = now + BATCH_TIME
 
     def end_batch(self) -> None:
-        """Let no further message share the next save."""
         self.batch_left = 0
 
     def is_batch_open(self, queued: int, now: float) -> bool:
-        """Return whether the save may wait for the next message."""
         return self.batch_left > 0 and queued > 0 and now < self.batch_ends
 
     def hold(self, reply: Any) -> None:
-        """Keep a reply until the present state is saved."""
         self.replies.append(reply)
 
     def record(self, data: bytes | None, digest: bytes | None) -> Waiters:
@@ -335,7 +328,6 @@ class SavedLife(Life):
         return replies if self.saves == "interval" else self.gate.enter(replies)
 
     def _room_for(self, data: bytes | None) -> int:
-        """Return how many unsaved snapshots of this size may be kept in memory."""
         return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
 
     # The alarm.
@@ -381,7 +373,6 @@ class SavedLife(Life):
         return self.gate.unsaved[0 if self.saves == "each" or self.saves_oldest_first else -1]
 
     def saved(self, snapshot: Snapshot) -> Waiters:
-        """Note a successful save."""
         self._on("saved")
         passing = self.gate.open_up_to(snapshot)
         self.pause = 0.0
@@ -477,17 +468,14 @@ class SavedLife(Life):
 
     @property
     def keeps_last_changes(self) -> bool:
-        """True if the state with which the process stops is saved."""
         return self.ending in ("graceful", "deletion")
 
     def take_waiters(self) -> Waiters:
-        """Remove and return all replies and effects that wait for a save."""
         replies, self.replies = self.replies, []
         effects, self.effects = self.effects, []
         return self.gate.take_waiters() + effects + replies
 
     def removed(self) -> Waiters:
-        """Note that the row is deleted."""
         waiters = self.take_waiters()
         self.drop_changes()
         return waiters

@@ -54,7 +54,6 @@ class Task(Struct, frozen=True, array_like=True):
 
     @property
     def size(self) -> int:
-        """The size in bytes of the task's encoded work, follow-up requests and outcome."""
         parts = self.work, self.then, self.on_error, self.outcome and self.outcome[1]
         return sum(len(part) for part in parts if part)
 
@@ -79,8 +78,6 @@ class Receipt(Struct, frozen=True, array_like=True):
 
 
 class Books(Struct, frozen=True, eq=False, dict=True):
-    """The saved tasks and the receipts of one durable server, with the oldest task first."""
-
     tasks: Mapping[str, Task] = {}
     receipts: Mapping[str, Receipt] = {}
     is_deleting: bool = False  # True if the server is to be deleted once its tasks are done
@@ -88,7 +85,6 @@ class Books(Struct, frozen=True, eq=False, dict=True):
 
     @property
     def is_empty(self) -> bool:
-        """True if there are no tasks, no receipts and no pending deletion to save."""
         return not (self.tasks or self.receipts or self.is_deleting)
 
     @cached_property
@@ -112,18 +108,15 @@ class Books(Struct, frozen=True, eq=False, dict=True):
         return min((line[0].at or 0.0 for line in self.lines), default=None)
 
     def with_tasks(self, changed: Iterable[Task] = (), removed: Iterable[str] = ()) -> "Books":
-        """Return a copy with the ``changed`` tasks added or replaced, and without ``removed``."""
         tasks = {**self.tasks, **{task.id: task for task in changed}}
         for id_ in removed:
             del tasks[id_]
         return replace(self, tasks=tasks)
 
     def with_receipt(self, id_: str, receipt: Receipt) -> "Books":
-        """Return a copy in which the request ``id_`` has this receipt."""
         return replace(self, receipts={**self.receipts, id_: receipt}, edits=self.edits + 1)
 
     def edited(self) -> "Books":
-        """Return a copy whose ``edits`` counts one more change by a callback."""
         return replace(self, edits=self.edits + 1)
 
 

@@ -43,8 +43,6 @@ class Snapshot:
 
 
 class Gate:
-    """The unsaved snapshots of one process, with the replies that wait for their save."""
-
     __slots__ = ("saved_alarm", "saved_books", "saved_digest", "unsaved")
 
     def __init__(self) -> None:
@@ -54,23 +52,19 @@ class Gate:
         self.unsaved: list[Snapshot] = []
 
     def latest(self) -> tuple[bytes | None, Alarm, Books]:
-        """Return the digest, the alarm and the books of the latest snapshot, saved or not."""
         if not self.unsaved:
             return self.saved_digest, self.saved_alarm, self.saved_books
         last = self.unsaved[-1]
         return last.digest, last.alarm, last.books
 
     def waiters(self) -> Waiters:
-        """Return the replies and other outputs that wait for a save, the oldest first."""
         return [waiter for snapshot in self.unsaved for waiter in snapshot.waiters]
 
     def is_due(self, wall: float) -> bool:
-        """Return whether the saved alarm or a saved task is due at the wall-clock time ``wall``."""
         times = self.saved_alarm.at, self.saved_books.wakes_at
         return any(at is not None and at <= wall for at in times)
 
     def has_saved(self, digest: bytes | None, alarm: Alarm, books: Books) -> bool:
-        """Return whether the given values are the saved ones, and no snapshot awaits a save."""
         is_same = digest == self.saved_digest and alarm == self.saved_alarm
         return is_same and books is self.saved_books and digest is not None and not self.unsaved
 
@@ -110,7 +104,6 @@ class Gate:
         return passing
 
     def take_waiters(self) -> Waiters:
-        """Remove and return all replies that wait for a save, but keep the snapshots."""
         waiters = self.waiters()
         for snapshot in self.unsaved:
             snapshot.waiters = []

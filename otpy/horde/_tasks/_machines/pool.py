@@ -61,8 +61,6 @@ class Rank(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Ticket:
-    """The position of one key in one queue."""
-
     key: bytes
     waiter: WaitingKey | None  # None once the key has left the queue
     queue: "Queue"
@@ -72,8 +70,6 @@ class Ticket:
 
 @dataclass(slots=True, eq=False)
 class Queue:
-    """The keys that wait for one function or receiver."""
-
     need: Need
     full_since: float
     turn: float  # ``Pool.turn`` when this queue was last served; the lowest is served next
@@ -155,7 +151,6 @@ class Pool:
             self.served.popitem(last=False)
 
     def free(self, name: Name, places: int, tasks: int) -> None:
-        """Release ``places`` of the pool's capacity, and ``tasks`` of the queue's own limit."""
         self.taken -= places
         self.used[name] -= tasks
         if not self.used[name]:
@@ -170,7 +165,6 @@ class Pool:
             heappush(self.turns, (queue.turn, next(self.numbers), queue))
 
     def wait(self, key: bytes, waiter: WaitingKey, wait: Wait, wall: float) -> None:
-        """Put a key into a queue."""
         name = wait.need.name
         if (queue := self.queues.get(name)) is None:
             # Queues are served in rotation. A new queue gets its turn just before the most recently
@@ -184,7 +178,6 @@ class Pool:
         self.give_turn(name)
 
     def leave(self, key: bytes) -> None:
-        """Remove a key from all queues, and cancel the key's reservations."""
         self.offered.pop(key, None)
         for ticket in self.tickets.pop(key, ()):
             ticket.queue.tasks -= ticket.tasks
@@ -240,7 +233,6 @@ class Pool:
 
 
 def waits_of(tasks: Iterable[tuple[Need, float]]) -> list[Wait]:
-    """Group the due tasks of a key, each given with its time, by their queues."""
     waits: dict[Need, Wait] = {}
     for need, at in tasks:
         _, since, number = waits.get(need, (need, at, 0))

@@ -115,7 +115,6 @@ class Schedule:
     # What callbacks and operators ask for.
 
     def add(self, task: Task) -> bool:
-        """Add a task, unless the key has too many."""
         books = self.holder.books
         if len(books.tasks) >= MAX_TASKS or not self._fits(task.size):
             return False
@@ -126,7 +125,6 @@ class Schedule:
         return size + sum(one.size for one in self.holder.books.tasks.values()) <= MAX_BYTES
 
     def remove(self, id_: str) -> Task | None:
-        """Remove a task and return it, if it is there."""
         task = self.holder.books.tasks.get(id_)
         if task is not None:
             self.holder.books = self.holder.books.with_tasks(removed=[id_]).edited()
@@ -308,7 +306,6 @@ class Schedule:
         return True
 
     def note(self, id_: str, **facts: Any) -> None:
-        """Set the fields ``facts`` of a task, if the task still exists."""
         if (task := self.holder.books.tasks.get(id_)) is not None:
             self._change(task, **facts)
 
