@@ -36,7 +36,7 @@ class Framework(Protocol):
         The result may also be a function that returns a URL.
         """
 
-    def default_ledger(self) -> object:
+    def default_ledger(self, crontab: Any) -> object:
         """Return the ledger of a ``Cron`` that names none."""
 
     def time_zone(self) -> str | None:

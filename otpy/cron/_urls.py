@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
 from otpy._distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
@@ -39,13 +39,19 @@ ON_EVERY_HOST = (
     'Cron has no "ledger", so with OTPY_CLUSTER=none each job would run on every host. Give it a '
     'database that all hosts share, such as {"ledger": "postgresql://USER@HOST/DATABASE"}'
 )
+IN_CLUSTER = "the database of OTPY_CLUSTER"
+LEFT_BEHIND = (
+    'with the app otpy.django, a Cron without a "ledger" would begin anew in Django\'s database, '
+    "and leave the pauses, stored entries and history in {place} behind. To keep them, give Cron "
+    '{keep}. To begin without them, give it {{"ledger": DatabaseLedger()}}'
+)
 
 
 def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Database:
     """Return the database of a ``Cron`` with these options. Raises what ``open_database`` does."""
     ledger, schema = options.get("ledger"), options.get("schema")
     if ledger is None and JOINED.framework is not None:
-        ledger = JOINED.framework.default_ledger()
+        ledger = JOINED.framework.default_ledger(crontab)
     is_simulated = THREAD.sched is not None and THREAD.sched.simulated
     cluster = _cluster(crontab, is_simulated) if ledger is None else None
     if is_simulated and (ledger is None or _is_outside(ledger, schema)):
@@ -109,6 +115,32 @@ def _in_file(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Data
             f'URL of PostgreSQL or MySQL, or keep that file with {{"ledger": "{file.url}"}}'
         )
     return file
+
+
+def check_nothing_is_left(ledger: Database, crontab: Mapping[str, Planned]) -> None:
+    """Raise ``StoreRefused`` if Django's ``ledger`` is new, and the crontab has an earlier one.
+
+    The rows do not move, because nothing tells a project's real database from a scratch one.
+    """
+    if _was_used(ledger):
+        return
+    if (file := _file_of(crontab)) is not None:
+        keep = f'{{"ledger": "{file.url}"}}'
+        raise StoreRefused(LEFT_BEHIND.format(place=file.path, keep=keep))
+    with suppress(BadArgument):  # with ``OTPY_CLUSTER=none``
+        if (cluster := _cluster(crontab, is_simulated=False)) is not None:
+            with closing(open_database(cluster[0]).of_cluster(cluster[1])) as earlier:
+                # The two may be the same ledger, which another node has joined meanwhile.
+                if _was_used(earlier) and not _was_used(ledger):
+                    schema = getattr(earlier, "schema", None)
+                    keep = 'its URL as "ledger"' + (f' and "schema": "{schema}"' if schema else "")
+                    raise StoreRefused(LEFT_BEHIND.format(place=IN_CLUSTER, keep=keep))
+
+
+def _was_used(ledger: Database) -> bool:
+    """Return whether a ``Cron`` has ever joined a ledger."""
+    query = "SELECT 1 FROM otpy_cron_number WHERE name = 'id'"
+    return ledger.exists() and bool(ledger.read(query))
 
 
 def _is_outside(ledger: object, schema: object) -> bool:

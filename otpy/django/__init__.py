@@ -26,9 +26,6 @@ otpy releases Django's connections after each callback, as ``CONN_MAX_AGE`` says
 connections come on top of your pool, and each saved task that uses your models holds one more while
 it runs. ``cron.add`` uses a connection of its own too, so call it after your commit.
 
-When you add the app to a project, a ``Cron`` that names no ledger switches from its default ledger
-to Django's database, and starts there without its history.
-
 ## In tests
 
 In a test with ``@pytest.mark.django_db(transaction=True)``, otpy keeps cron's ledger and the states

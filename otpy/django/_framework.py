@@ -1,6 +1,6 @@
 """Django as the framework of this program (``_runtime/framework.py``)."""
 
-from collections.abc import AsyncGenerator, Generator
+from collections.abc import AsyncGenerator, Generator, Mapping
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from typing import Any
@@ -12,6 +12,8 @@ from django.db.backends.signals import connection_created
 from otpy._runtime.logger import logger
 from otpy._stores.address import plain_url
 from otpy.cron._database import Database
+from otpy.cron._entry import Planned
+from otpy.cron._options import read_entries
 from otpy.cron._redis import RedisDatabase
 from otpy.cron._scheduler import NAME
 from otpy.cron._trees import crons_in
@@ -38,7 +40,6 @@ class Django:
     """The connections of Django, and the ledger in its default database."""
 
     def __init__(self) -> None:
-        self._ledger = DatabaseLedger()
         self._crons: tuple[Settings, dict[object, dict[str, Any]]] | None = None
         connection_created.connect(_note_connection)
 
@@ -84,9 +85,11 @@ class Django:
         address = address_of(alias)
         return "sqlite://" if address.vendor == "sqlite" else address
 
-    def default_ledger(self) -> DatabaseLedger:
+    def default_ledger(self, crontab: Mapping[str, Planned]) -> DatabaseLedger:
         """Return the ledger in the default database."""
-        return self._ledger
+        ledger = DatabaseLedger()
+        ledger._default_of = crontab
+        return ledger
 
     def time_zone(self) -> str | None:
         """Return ``TIME_ZONE``, unless it only has Django's default."""
@@ -130,7 +133,8 @@ class Django:
             found: dict[object, dict[str, Any]] = {
                 options.get("name", NAME): {
                     "crontab": [],
-                    "ledger": options.get("ledger", self._ledger),
+                    "ledger": options.get("ledger")
+                    or self.default_ledger(read_entries(options).all),
                     "schema": options.get("schema"),
                 }
                 for options in crons_in([] if settings.children is None else settings.tree())

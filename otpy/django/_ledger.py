@@ -1,7 +1,8 @@
 """The ledger of cron in a database of ``DATABASES``."""
 
+import os
 import re
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
@@ -14,15 +15,17 @@ from otpy._system.dates import datetime
 from otpy.cron import _mysql as mysql
 from otpy.cron import _postgres as postgres
 from otpy.cron._database import Database, Transaction
+from otpy.cron._entry import Planned
 from otpy.cron._mysql_dialect import translated
 from otpy.cron._redis import RedisDatabase
 from otpy.cron._row_copy import no_tables_of_jobs
 from otpy.cron._sqlite import MemoryDatabase, SqliteDatabase
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron._tables import Row
+from otpy.cron._urls import check_nothing_is_left
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
-from otpy.django._settings import is_testing
+from otpy.django._settings import TEST_DATABASES, is_testing
 from otpy.election._fence.places import Place
 from otpy.terms.errors import BadArgument, StoreError
 
@@ -42,7 +45,7 @@ class DatabaseLedger(Database):
     """Cron's record of its runs, kept in one of Django's databases.
 
     ``using`` is an alias from ``DATABASES``. A ``Cron`` that names no ledger already uses
-    "default", so you need this class only for another database, as in
+    "default", so you need this class mainly for another database, as in
     ``{"ledger": DatabaseLedger("jobs")}``.
 
     With this ledger, ``slot.transaction()`` opens a ``transaction.atomic()`` block in the same
@@ -59,6 +62,7 @@ class DatabaseLedger(Database):
         self._origin: DatabaseLedger | None = None  # its clock serves until this ledger connects
         self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
         self._job_lock = JobLock()
+        self._default_of: Mapping[str, Planned] | None = None  # a crontab that names no ledger
 
     def __repr__(self) -> str:
         return f"DatabaseLedger({self.using!r})"
@@ -85,6 +89,9 @@ class DatabaseLedger(Database):
 
     def open(self) -> None:
         self._resolved().open()
+        if self._default_of is not None and not (is_testing() or TEST_DATABASES in os.environ):
+            check_nothing_is_left(self, self._default_of)
+            self._default_of = None  # a running ``Cron`` must go on if its ledger is emptied
 
     def exists(self) -> bool:
         return self._inner.exists()
@@ -192,6 +199,7 @@ class DatabaseLedger(Database):
     def again(self) -> "DatabaseLedger":
         other = DatabaseLedger(self.using)
         other._schema, other._origin = self._schema, self
+        other._default_of = self._default_of
         return other
 
     def close(self) -> None:

@@ -28,6 +28,8 @@ EXAMPLE = 'OTPY = {"CHILDREN": "shop.jobs.children"}'
 # This value of ``OTPY_CLUSTER`` means "read ``cluster`` from Django's settings". It is needed
 # because that setting may be a function or another object, which the environment cannot hold.
 IN_SETTINGS = "settings.OTPY"
+# The names of the test databases, for isolated servers and jobs, which read the settings anew.
+TEST_DATABASES = "DJANGO_OTPY_TEST_DATABASES"
 TREES = "a list of children, a Supervisor class, or a function that returns one of these"
 
 

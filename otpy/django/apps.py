@@ -17,11 +17,8 @@ from otpy.django._checks import check_children, check_node
 from otpy.django._framework import Django
 from otpy.django._ledger import empty_stores
 from otpy.django._rollback import RollbackLedgers
-from otpy.django._settings import is_testing, read_settings
+from otpy.django._settings import TEST_DATABASES, is_testing, read_settings
 from otpy.django._workers import prepare_worker
-
-# The names of the test databases, for isolated servers and jobs, which read the settings anew.
-TEST_DATABASES = "DJANGO_OTPY_TEST_DATABASES"
 
 
 class OtpyConfig(AppConfig):
