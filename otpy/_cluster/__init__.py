@@ -1,1 +1,1 @@
-"""Cluster-wide names, locks, leases and groups: server processes that run ``machines``."""
+"""The start of a node, its options, and the wait for its cluster to form."""

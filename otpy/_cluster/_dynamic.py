@@ -22,12 +22,6 @@ from otpy.terms.pid import Creation
 from otpy.terms.texts import shown
 
 
-def rename(node: Node, name: str) -> None:
-    """Give another name to a node without a mesh. Its processes keep their pids."""
-    node.creation = Creation(node.original_identity.started, name, node.original_identity.bits)
-    node.name = name
-
-
 class Dynamic:
     """The state of a distribution that was started while the node ran."""
 
@@ -143,10 +137,11 @@ def _stop(node: Node) -> None:
 
 
 def _rename(node: Node, name: str) -> None:
-    """Rename a node without a mesh, and notify its name server and its lease server."""
+    """Rename a node without a mesh, and notify its servers. Its processes keep their pids."""
     if name == node.name:
         return
-    rename(node, name)
+    node.creation = Creation(node.original_identity.started, name, node.original_identity.bits)
+    node.name = name
     for server in (SERVER, LEASE_SERVER):
         if (pid := node.names.whereis(server)) is not None:
             try:

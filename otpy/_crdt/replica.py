@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy import process
-from otpy._crdt._machines.exchange import Discover, Effects, Exchange, Send, SendChanges
+from otpy._crdt._machines.exchange import Effects, Exchange, Send, SendChanges
 from otpy._crdt._machines.messages import Message, Received, packed, read
 from otpy._crdt._machines.replicated_map import Key
 from otpy._runtime._role import Role
@@ -48,14 +48,14 @@ class Replica:
         self.expects = expects
         self.me.node.own(Role).is_service = True
         for up in self.me.node.connections.watch(self.me):
-            self.do(self.exchange.node_up(up.node))
+            self._greet(up.node)
         process.send_after(self.me.pid, TICK_MESSAGE, EXCHANGE_INTERVAL)
 
     def discover(self) -> None:
         """Look for peers again, because the greeting of a new one may still be on its way."""
         for node in self.me.node.connections.visible():
             if node not in self.exchange.peers:
-                self.do(self.exchange.node_up(node))
+                self._greet(node)
 
     def handle(self, message: Any) -> list[Key] | None:
         """Handle a message to the server; return the keys that may have changed.
@@ -81,7 +81,7 @@ class Replica:
                 del self.greeted[node]
                 self.exchange.nobody_on(node)
             case NodeUp(node):
-                self.do(self.exchange.node_up(node))
+                self._greet(node)
             case NodeDown():
                 pass  # the peer's ``Down`` reports it
             case NodeExited(creation):
@@ -126,8 +126,6 @@ class Replica:
                     self._send(pid, message)
                 case SendChanges():
                     self._answer(effect)
-                case Discover(node):
-                    self._greet(node)
                 case Watch(pid):
                     self._demonitor(pid.node)
                     self.watched[process.monitor(pid)] = pid

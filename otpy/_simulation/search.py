@@ -24,8 +24,7 @@ import otpy
 from otpy._simulation.cluster import ClusterSimulation
 from otpy._simulation.faults import KINDS, Fault, Schedule, check_fault, draw_schedule
 from otpy._simulation.timeline import timeline
-from otpy.global_._lease import LEASE_TIME
-from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
+from otpy.terms.defaults import LEASE_TIME, PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, ProcessExit
 from otpy.terms.texts import MAX_TRACEBACK, shown, text_of
 from otpy.terms.values import Seconds, in_seconds, is_whole

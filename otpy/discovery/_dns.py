@@ -61,7 +61,11 @@ class Dns:
         if timeout == 0:
             raise BadArgument("timeout=0; expected seconds, above 0: nothing answers at once")
         if nameserver is not None:
-            _check_address(nameserver)
+            try:
+                ipaddress.ip_address(text_of(nameserver))
+            except ValueError:
+                text = f"nameserver={shown(nameserver):.80}; expected an IP address"
+                raise BadArgument(text) from None
         self.name, self.port, self.basename = name, port, basename
         self.interval, self.timeout = interval, timeout
         self.nameserver, self.nameserver_port = nameserver, nameserver_port
@@ -73,13 +77,6 @@ class Dns:
 
     def __repr__(self) -> str:
         return f"Dns({self.name!r}, {self.port})"
-
-
-def _check_address(text: object) -> None:
-    try:
-        ipaddress.ip_address(text_of(text))
-    except ValueError:
-        raise BadArgument(f"nameserver={shown(text):.80}; expected an IP address") from None
 
 
 def _dnspython() -> Any:

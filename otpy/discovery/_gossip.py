@@ -2,7 +2,6 @@
 
 import ipaddress
 import socket
-from typing import Any
 
 from otpy._distribution._machines import gossip
 from otpy._distribution._machines.dialing import Entry, check_port
@@ -149,7 +148,12 @@ def _socket(config: Gossip) -> socket.socket:
     try:
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # shared by this machine's nodes
         if config.multicast:
-            _multicast(made, config)
+            interface = socket.inet_aton(config.interface)
+            membership = socket.inet_aton(config.address) + interface
+            made.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+            made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, interface)
+            made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, config.ttl)
+            made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)
         else:
             made.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         bind_to_group(made, config.address, config.port)
@@ -157,12 +161,3 @@ def _socket(config: Gossip) -> socket.socket:
         made.close()
         raise NodeError(f"{config!r} cannot be used here: {error}") from error
     return made
-
-
-def _multicast(made: Any, config: Gossip) -> None:
-    interface = socket.inet_aton(config.interface)
-    membership = socket.inet_aton(config.address) + interface
-    made.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
-    made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, interface)
-    made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, config.ttl)
-    made.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)

@@ -98,20 +98,11 @@ from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._runtime.reports import shown_process
 from otpy.global_ import _kinship
-from otpy.global_._lease import (
-    LEASE_TIME,
-    NO_TOKEN,
-    Lease,
-    LeasedNames,
-    Leases,
-    NoToken,
-    add_member,
-    check_lease_time,
-    lease,
-    members,
-    remove_member,
-)
+from otpy.global_._base_lease import NO_TOKEN, NoToken
+from otpy.global_._lease import Lease, LeasedNames, add_member, lease, members, remove_member
 from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
+from otpy.global_._lease_candidates import Leases
+from otpy.global_._lease_server import start_leases
 from otpy.global_._lease_store import Folder, checked_folder
 from otpy.global_._locks import LockId, del_lock, set_lock, trans
 from otpy.global_._machines.names import (
@@ -125,12 +116,12 @@ from otpy.global_._machines.names import (
 )
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.global_._server import SERVER, NameServer, server_of
-from otpy.terms.defaults import NAMES_PER_MINUTE
+from otpy.terms.defaults import LEASE_TIME, NAMES_PER_MINUTE
 from otpy.terms.errors import BadArgument, NotDistributed, NotRegistered, NotSendable
 from otpy.terms.names import At, Global, Quorum, quorum_of
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, in_seconds, is_seconds, is_whole
 
 LOG = logger("otpy.global")
 random_exit_name = RANDOM_EXIT
@@ -172,17 +163,12 @@ class _GlobalNames:
     scope: Literal["node", "cluster"] = "cluster"
 
     def __init__(
-        self,
-        node: Node,
-        many_names: bool = False,
-        lease_time: float = LEASE_TIME,
-        state_dir: Folder | None = None,
-        rate_alarm: RateAlarm | None = None,
+        self, node: Node, lease_time: float, state_dir: Folder | None, rate_alarm: RateAlarm | None
     ) -> None:
         self.node = node
         self.rate_alarm = rate_alarm
         self.leases = Leases(node, self, lease_time, state_dir)
-        self.names = Names(node.name, many_names=many_names, is_dead=self.dead)
+        self.names = Names(node.name, is_dead=self.dead)
         self.since: dict[Pid, float] = {}  # when processes of this node got their names
         self.deaths = DeadPids(lambda pid: pid in self.names.named)
         node.own(Subjects).questions[_kinship.QUESTION] = _kinship.class_names
@@ -246,10 +232,8 @@ class _GlobalNames:
     def unregister_name(self, name: Any) -> None:
         """Release the name on all nodes."""
         holder = self.leases.whereis(name)
-        if holder is not None:
-            self.leases.ask(holder.node, ("unregister", name))
-            return
-        gen_server.call(server_of(self.node), ("unregister", name), timeout=None)
+        server = server_of(self.node) if holder is None else At(LEASE_SERVER, holder.node)
+        gen_server.call(server, ("unregister", name), timeout=None)
 
     def whereis_name(self, name: Any) -> Pid | None:
         """Return the holder, or None.
@@ -331,12 +315,10 @@ def start(
         _start_again(service)
         return
     check_may_wait("global_.start")
-    folder = checked_folder(state_dir)
-    service = _GlobalNames(
-        node, multi_name_action == "allow", float(lease_time), folder, rate_alarm
-    )
+    service = _GlobalNames(node, float(lease_time), checked_folder(state_dir), rate_alarm)
+    service.names.many_names = multi_name_action == "allow"
     with _process_of(node):
-        service.leases.start()
+        start_leases(service.leases)
         gen_server.start(NameServer, service, name=SERVER)
     node.delivery.death_listeners["global"] = service.deaths.mark_dead
     node.names_of.append(service.names_of)
@@ -364,7 +346,8 @@ def _start_again(service: _GlobalNames) -> None:
 
 def _check_names_options(lease_time: Any, names_per_minute: Any) -> RateAlarm | None:
     """Check options of ``start``; return the alarm for many names. Raises ``BadArgument``."""
-    check_lease_time(lease_time)
+    if not is_seconds(lease_time) or not 0 < lease_time < float("inf"):
+        raise BadArgument(f"lease_time={shown(lease_time)}; expected a number of seconds above 0")
     if names_per_minute is None:
         return None
     if not is_whole(names_per_minute, 0):
@@ -380,10 +363,6 @@ def _service() -> _GlobalNames:
     if not isinstance(service, _GlobalNames):
         raise NotDistributed(f"{node.name} has no global names; call global_.start(node) first")
     return service
-
-
-def _key(name: Any) -> Any:
-    return Global(name).name
 
 
 def _resolver_text(resolve: Resolver) -> str:
@@ -404,7 +383,7 @@ def _resolver_text(resolve: Resolver) -> str:
 def _checked_key(what: str, name: Any, pid: object) -> Any:
     """Check the arguments of a registration, and return the key of its name."""
     check_may_wait(f"global_.{what}")
-    key = _key(name)
+    key = Global(name).name
     if not isinstance(pid, Pid):
         raise BadArgument(f"{what}({shown(name)}, {shown(pid)}): expected a Pid")
     return key
@@ -459,12 +438,12 @@ def re_register_name(name: Any, pid: Pid, resolve: Resolver = DEFAULT) -> bool:
 def unregister_name(name: Any) -> None:
     """Release a name; an unknown name is ignored."""
     check_may_wait("global_.unregister_name")
-    _service().unregister_name(_key(name))
+    _service().unregister_name(Global(name).name)
 
 
 def whereis_name(name: Any) -> Pid | None:
     """Return the holder of the name, or None."""
-    return _service().whereis_name(_key(name))
+    return _service().whereis_name(Global(name).name)
 
 
 def registered_names() -> list[Any]:
@@ -476,7 +455,7 @@ def registered_names() -> list[Any]:
 
 def send(name: Any, message: Any) -> Pid:
     """Send a message to the holder and return the holder's pid. Raises ``NotRegistered``."""
-    return _service().send(_key(name), message)
+    return _service().send(Global(name).name, message)
 
 
 def monitor_name(name: Any) -> Ref:
@@ -487,7 +466,7 @@ def monitor_name(name: Any) -> Ref:
     """
     me = current()
     ref = me.node.new_ref(me.pid.number)
-    _service().monitor_name(_key(name), me.pid, ref)
+    _service().monitor_name(Global(name).name, me.pid, ref)
     return ref
 
 
@@ -561,9 +540,8 @@ def _list_global_names(service: _GlobalNames, own: bool) -> Iterator[dict[str, A
         holder = service.whereis_plain(name)
         if holder is not None:
             since = service.since.get(holder)
-            yield item(
-                node, Global(name), "global", holder, seconds=None if since is None else now - since
-            )
+            seconds = None if since is None else now - since
+            yield item(node, Global(name), "global", holder, seconds=seconds)
 
 
 def _list_leases(service: _GlobalNames, own: bool) -> Iterator[dict[str, Any]]:

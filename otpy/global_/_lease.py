@@ -5,31 +5,21 @@ server process in ``_lease_server.py``. Users call the functions as ``global_.le
 ``global_.members`` and so on.
 """
 
-from typing import Any, Literal, Protocol
+from typing import Any, Literal
 
 from otpy import gen_server
 from otpy._distribution.codec import encode_released
 from otpy._runtime._current import check_may_wait, current
 from otpy._runtime._role import note_global_name
-from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy.global_ import _base_lease
-from otpy.global_._base_lease import NO_TOKEN as NO_TOKEN
-from otpy.global_._base_lease import NoToken as NoToken
-from otpy.global_._lease_candidates import SERVER, Candidacy
-from otpy.global_._lease_server import LeaseRestarter
-from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
+from otpy.global_._lease_candidates import SERVER, Candidacy, Leases
 from otpy.global_._machines.lease import HOLDING, stop_margin
-from otpy.global_._machines.lease_holders import Holders
-from otpy.terms.defaults import LEASE_TIME as LEASE_TIME
 from otpy.terms.errors import BadArgument, CallExit, NotDistributed, NotRegistered, QuorumError
 from otpy.terms.names import NODE_EXPECTED, At, Global, is_node_name
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import is_seconds
 
-LOG = logger("otpy.global")
-STOP_TIMEOUT = 1.0  # seconds that a stopping node waits for its granters; one may be frozen
 WHY = {
     "not_holder": "its holder has lost it meanwhile",
     "no_members": "it was given a number of nodes, not their names",
@@ -79,91 +69,6 @@ class Lease(_base_lease.Lease):
         return stop_margin(self._candidacy.candidate.lease)
 
 
-def check_lease_time(seconds: Any) -> None:
-    if not is_seconds(seconds) or not 0 < seconds < float("inf"):
-        raise BadArgument(f"lease_time={shown(seconds)}; expected a number of seconds above 0")
-
-
-class PlainNames(Protocol):
-    """The part of the service for names without a quorum that leases use."""
-
-    def dead(self, pid: Pid) -> bool: ...
-    def whereis_plain(self, name: Any) -> Pid | None: ...
-    def monitor_plain(self, name: Any, pid: Pid, ref: Ref) -> None: ...
-
-
-class Leases:
-    """The leases of one node, as the name service knows them."""
-
-    def __init__(
-        self,
-        node: Node,
-        plain: PlainNames,
-        lease_time: float,
-        state_dir: Folder | None,
-    ) -> None:
-        self.node = node
-        self.plain = plain.whereis_plain
-        self.monitor_plain = plain.monitor_plain
-        self.dead = plain.dead
-        self.lease_time = lease_time
-        self.store = None if state_dir is None else LeaseStore(state_dir, node.name)
-        self.kept: StoredLeases | None = None
-        self.holders = Holders()
-        self.candidacies: dict[tuple[Any, Pid], Candidacy] = {}
-        self.asked = 0  # the greatest token that a former candidate of this node asked for
-        self.electors: dict[Pid, Pid] = {}  # notified of a lost lease in place of its holder
-
-    def start(self) -> None:
-        """Start the lease server. Raises ``NodeError`` or ``OSError`` for a bad ``state_dir``."""
-        store = self.store
-        if store is not None:
-            self.node.after_stop(lambda _: store.close())
-            try:
-                self.kept = store.load()
-            except BaseException as error:
-                store.close()
-                if isinstance(error, OSError) and error.errno is not None:
-                    text = (
-                        f"state_dir of {self.node.name}: {store.folder} cannot be used "
-                        f"({error.strerror}); expected a directory that this user can write to, "
-                        "such as a volume of the container"
-                    )
-                    kind = UnusableStateDir if type(error) is OSError else OSError
-                    raise kind(error.errno, text, error.filename) from None
-                raise
-        gen_server.start(LeaseRestarter, self)
-        self.node.before_stop(self._give_back)
-
-    def _give_back(self, _: Any, seconds: float) -> None:
-        """End the leases of a node that stops, so that no other node must wait for their expiry."""
-        if not self.candidacies:
-            return
-        try:
-            self.ask(self.node.name, ("stop",), min(seconds, STOP_TIMEOUT))
-        except CallExit as failed:
-            LOG.warning("%s: who granted its leases may not know it: %s", self.node.name, failed)
-
-    def whereis(self, name: Any) -> Pid | None:
-        """Return the holder, or None if this node cannot see it.
-
-        A process of this node is the holder only while its lease is valid.
-        """
-        for pid in self.holders.first(name):
-            if self.dead(pid):
-                continue
-            if pid.node in self.node.connections.peers:
-                return pid
-            candidacy = self.candidacies.get((name, pid))
-            if candidacy is not None and Lease(self.node, candidacy)._lasts():
-                return pid
-        return None
-
-    def ask(self, node: str, request: tuple[Any, ...], timeout: float | None = None) -> Any:
-        """Call the lease server of a node."""
-        return gen_server.call(At(SERVER, node), request, timeout)
-
-
 class LeasedNames:
     """The name service of ``Global(name, quorum=...)``. Only registration needs a lease."""
 
@@ -182,7 +87,7 @@ class LeasedNames:
         encode_released(name, "name")  # the form of the files of leases
         note_global_name(self.leases.node)
         request = ("register", name, pid, self.quorum, ref)
-        return bool(self.leases.ask(here, request))
+        return bool(gen_server.call(At(SERVER, here), request, None))
 
     def lease_of(self, name: Any, pid: Pid) -> Lease | None:
         """Return the lease under which a process of this node holds the name now."""
@@ -302,12 +207,11 @@ def _change(name: Any, action: str, node: str) -> None:
 
 
 def _ask_holder(key: Any, request: tuple[Any, ...], timeout: float | None) -> Any:
-    leases = _leases()
-    holder = leases.whereis(key)
+    holder = _leases().whereis(key)
     if holder is None:
         raise NotRegistered(f"nobody holds a lease of {shown(key)}")
     try:
-        return leases.ask(holder.node, request, timeout)
+        return gen_server.call(At(SERVER, holder.node), request, timeout)
     except CallExit as error:
         if isinstance(error, TimeoutError):
             raise

@@ -24,8 +24,10 @@ from otpy import gen_server, process
 from otpy._runtime._current import current
 from otpy._runtime._ending.term import check_holder
 from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
 from otpy._runtime.process_state import From
-from otpy.global_._lease_store import LeaseStore, StoredLeases
+from otpy.global_._base_lease import Lease
+from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases
 from otpy.global_._machines.lease import (
     HOLDING,
     Candidate,
@@ -81,26 +83,50 @@ class Candidacy(msgspec.Struct):
         return min(self.candidate.wake, self.deadline)
 
 
-class Service(Protocol):
-    """The part of the name service that the lease server uses; it outlives the server."""
+class PlainNames(Protocol):
+    """The part of the service for names without a quorum that leases use."""
 
-    lease_time: float
-    store: LeaseStore | None
-    kept: StoredLeases | None
-    holders: Holders
-    candidacies: dict[tuple[Any, Pid], Candidacy]
-    asked: int
-    electors: dict[Pid, Pid]
-
-    def whereis(self, name: Any) -> Pid | None: ...
-    def plain(self, name: Any) -> Pid | None: ...
+    def dead(self, pid: Pid) -> bool: ...
+    def whereis_plain(self, name: Any) -> Pid | None: ...
     def monitor_plain(self, name: Any, pid: Pid, ref: Ref) -> None: ...
+
+
+class Leases:
+    """The leases of one node, as the name service knows them. They outlive the lease server."""
+
+    def __init__(
+        self, node: Node, plain: PlainNames, lease_time: float, state_dir: Folder | None
+    ) -> None:
+        self.node = node
+        self.plain = plain
+        self.lease_time = lease_time
+        self.store = None if state_dir is None else LeaseStore(state_dir, node.name)
+        self.kept: StoredLeases | None = None
+        self.holders = Holders()
+        self.candidacies: dict[tuple[Any, Pid], Candidacy] = {}
+        self.asked = 0  # the greatest token that a former candidate of this node asked for
+        self.electors: dict[Pid, Pid] = {}  # notified of a lost lease in place of its holder
+
+    def whereis(self, name: Any) -> Pid | None:
+        """Return the holder, or None if this node cannot see it.
+
+        A process of this node is the holder only while its lease is valid.
+        """
+        for pid in self.holders.first(name):
+            if self.plain.dead(pid):
+                continue
+            if pid.node in self.node.connections.peers:
+                return pid
+            candidacy = self.candidacies.get((name, pid))
+            if candidacy is not None and Lease(name, candidacy, self.node.clock.boottime)._lasts():
+                return pid
+        return None
 
 
 class Candidates:
     """The half of the lease server that acts for the processes of its node."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Leases) -> None:
         self.node = current().node
         self.here = self.node.name
         self.service = service
@@ -196,7 +222,7 @@ class Candidates:
         if candidacy is not None and candidacy.candidate.wake <= self.now():
             self.tick(candidacy)  # the lease may have expired while this server did not run
             candidacy = self.candidacies.get((name, pid))
-        if self.closed or self.service.plain(name) is not None:
+        if self.closed or self.service.plain.whereis_plain(name) is not None:
             self.turn_away(name, pid, from_, ref)
         elif candidacy is None:
             other = self.whereis(name)
@@ -222,7 +248,7 @@ class Candidates:
         if candidacy is not None:
             self.end(candidacy, "refused")
         if ref is not None and not self.closed:
-            self.service.monitor_plain(name, pid, ref)
+            self.service.plain.monitor_plain(name, pid, ref)
         gen_server.reply(from_, False)
 
     def begin(self, name: Any, pid: Pid, quorum: Quorum) -> Candidacy:
@@ -254,7 +280,7 @@ class Candidates:
     def won(self, candidacy: Candidacy) -> None:
         """Announce the holder of a new lease, or ask a standby to register and take the lease."""
         name, request, ref = candidacy.candidate.name, candidacy.request, candidacy.ref
-        if request is not None and self.service.plain(name) is not None:
+        if request is not None and self.service.plain.whereis_plain(name) is not None:
             candidacy.request = None
             self.turn_away(name, candidacy.candidate.pid, request, ref)
         elif request is not None:

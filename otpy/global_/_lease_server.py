@@ -6,6 +6,7 @@ ended. The processes of the node have lost their leases then.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, assert_never
 
 from otpy import gen_server, process
@@ -15,20 +16,53 @@ from otpy._runtime.logger import logger
 from otpy._runtime.process_state import From
 from otpy._runtime.unreadable import UnreadMessage, accept_unread
 from otpy.gen_server import GenServer
-from otpy.global_._lease_candidates import NEVER, SERVER, Candidates, Service, held
-from otpy.global_._lease_store import StoredLeases
+from otpy.global_._lease_candidates import NEVER, SERVER, Candidates, Leases, held
+from otpy.global_._lease_store import LeaseStore, StoredLeases, UnusableStateDir
 from otpy.global_._machines.lease import HOLDING
-from otpy.global_._machines.lease_granter import Drop, Effects, Granter, Record, Send, Write
+from otpy.global_._machines.lease_granter import Drop, Effects, Granter, Send, Write
 from otpy.global_._machines.lease_messages import Ask, Propose, Quorum, Release, read
-from otpy.terms.errors import BadArgument, StartError
+from otpy.terms.errors import BadArgument, CallExit, StartError
 from otpy.terms.gaps import readable_reason
 from otpy.terms.messages import Down, Exit, NameFree, NodeDown, NodeUp
-from otpy.terms.names import is_node_name, quorum_of
+from otpy.terms.names import At, is_node_name, quorum_of
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_hashable
 
 LOG = logger("otpy.global")
 RETRY_PAUSE = 1.0  # seconds until the next try
+STOP_TIMEOUT = 1.0  # seconds that a stopping node waits for its granters; one may be frozen
+
+
+def start_leases(leases: Leases) -> None:
+    """Start the lease server. Raises ``NodeError`` or ``OSError`` for a bad ``state_dir``."""
+    node, store = leases.node, leases.store
+    if store is not None:
+        node.after_stop(lambda _: store.close())
+        try:
+            leases.kept = store.load()
+        except BaseException as error:
+            store.close()
+            if isinstance(error, OSError) and error.errno is not None:
+                text = (
+                    f"state_dir of {node.name}: {store.folder} cannot be used "
+                    f"({error.strerror}); expected a directory that this user can write to, "
+                    "such as a volume of the container"
+                )
+                kind = UnusableStateDir if type(error) is OSError else OSError
+                raise kind(error.errno, text, error.filename) from None
+            raise
+    gen_server.start(LeaseRestarter, leases)
+    node.before_stop(partial(_give_back, leases))
+
+
+def _give_back(leases: Leases, _reason: object, seconds: float) -> None:
+    """End the leases of a node that stops, so that no other node must wait for their expiry."""
+    if not leases.candidacies:
+        return
+    try:
+        gen_server.call(At(SERVER, leases.node.name), ("stop",), min(seconds, STOP_TIMEOUT))
+    except CallExit as failed:
+        LOG.warning("%s: who granted its leases may not know it: %s", leases.node.name, failed)
 
 
 class LeaseServer(GenServer["LeaseServerState"]):
@@ -36,7 +70,7 @@ class LeaseServer(GenServer["LeaseServerState"]):
 
     _otpy_kind = "cluster"
 
-    def init(self, arg: Service) -> Ok["LeaseServerState"]:
+    def init(self, arg: Leases) -> Ok["LeaseServerState"]:
         process.flag(trap_exit=True)
         me, state = current(), LeaseServerState(arg)
         accept_unread(me.node, me.pid, state)
@@ -46,16 +80,58 @@ class LeaseServer(GenServer["LeaseServerState"]):
         return Ok(state)
 
     def handle_call(self, request: Any, from_: From, state: "LeaseServerState") -> Any:
-        state.call(request, from_)
+        match request:
+            case (str("register"), name, Pid() as pid, given, None | Ref() as ref) if (
+                is_hashable(name) and (quorum := _configured(given)) is not None
+            ):
+                state.register(from_, name, pid, quorum, ref)
+            case (str("unregister"), name):
+                state.unregister(name)
+                gen_server.reply(from_, None)
+            case (str("change"), name, str(action), str(member)):
+                state.change(from_, name, action, member)
+            case (str("stop"),):
+                state.stop(from_)
+            case (str("renamed"), str(here)):
+                state.renamed(here)
+                gen_server.reply(from_, None)
+            case (str("members"), name):
+                candidacy = state.holding(name)
+                found = None if candidacy is None else candidacy.candidate.quorum.members
+                gen_server.reply(from_, found)
+            case _:
+                LOG.warning("%s: the lease server does not know the call %r", state.here, request)
         state.flush()
         return NoReply()
 
     def handle_cast(self, request: Any, state: "LeaseServerState") -> None:
-        state.cast(request)
+        match request:
+            case (str("monitor"), name, Pid() as pid, Ref() as ref) if is_hashable(name):
+                state.watch(pid)
+                state.freed(state.holders.monitor(name, pid, ref))
+            case (str("decline"), name, Pid() as pid) if is_hashable(name):
+                if (candidacy := state.candidacies.get((name, pid))) is not None:
+                    state.refuse(candidacy)
+            case _:
+                LOG.warning("%s: the lease server does not know the cast %r", state.here, request)
         state.flush()
 
     def handle_info(self, message: Any, state: "LeaseServerState") -> None:
-        state.info(message)
+        match message:
+            case (str("lease"), str(sender), body):
+                state.message(sender, body)
+            case UnreadMessage():
+                state.unread(message)
+            case (str("lease_due"), float(wake)):
+                state.due(wake)
+            case NodeUp(peer) if is_node_name(peer):
+                state.node_up(peer)
+            case NodeDown(peer) if is_node_name(peer):
+                state.node_down(peer)
+            case Down(_, Pid() as pid, reason):
+                state.down(pid, reason)
+            case _:
+                pass  # garbage is ignored, as by the name server
         state.flush()
 
     def terminate(self, reason: Any, state: "LeaseServerState") -> None:
@@ -65,7 +141,7 @@ class LeaseServer(GenServer["LeaseServerState"]):
 class LeaseServerState(Candidates):
     """The state machines, their timer and their disk."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Leases) -> None:
         super().__init__(service)
         self.timer: tuple[float, Ref] | None = None
         self.abandon()
@@ -101,16 +177,17 @@ class LeaseServerState(Candidates):
         if store is None:
             return StoredLeases(0, (), 0)
         if kept is not None:
-            return kept  # ``Leases.start`` has read it
+            return kept  # ``start_leases`` has read it
         return store.load() if self.node.simulated else process.blocking(store.load)
 
-    def disk(self, what: str, so: str, fn: Callable[..., None], *args: Any) -> bool:
-        """Write to the disk by ``fn``; return whether that succeeded."""
+    def disk(self, what: str, so: str, method: Callable[..., None], *args: Any) -> bool:
+        """Call a method of ``LeaseStore`` that writes; return whether that succeeded."""
+        write = partial(method, self.service.store, self.incarnation, *args)
         try:
             if self.node.simulated:
-                fn(self.incarnation, *args)
+                write()
             else:
-                process.blocking(fn, self.incarnation, *args)
+                process.blocking(write)
         except OSError as error:
             LOG.error("%s: cannot write %s in state_dir (%s); it %s", self.here, what, error, so)
             return False
@@ -123,28 +200,17 @@ class LeaseServerState(Candidates):
         for effect in effects:
             match effect:
                 case Write(record):
-                    if not self.write(record):
+                    what = f"the promise of {record.name!r}"
+                    if not self.disk(what, "is not given", LeaseStore.write, record):
+                        self.granter.unwritten(record)
                         return  # without an answer, no candidate relies on the promise
                 case Drop(names, floor):
-                    self.drop(names, floor)
+                    # If this fails, a later lease server removes the names.
+                    self.disk("what is over", "stays there", LeaseStore.drop, names, floor)
                 case Send(node, message):
                     self.send(node, message)
                 case _:
                     assert_never(effect)
-
-    def write(self, record: Record) -> bool:
-        store = self.service.store
-        assert store is not None
-        if self.disk(f"the promise of {record.name!r}", "is not given", store.write, record):
-            return True
-        self.granter.unwritten(record)
-        return False
-
-    def drop(self, names: list[Any], floor: int) -> None:
-        """Remove names from the disk. If that fails, a later lease server removes them."""
-        store = self.service.store
-        assert store is not None
-        self.disk("what is over", "stays there", store.drop, names, floor)
 
     def flush(self) -> None:
         """Deliver the messages between this node's state machines, and set the timer."""
@@ -159,63 +225,6 @@ class LeaseServerState(Candidates):
             process.self_pid(), ("lease_due", wake), max(0.0, wake - self.now())
         )
         self.timer = (wake, timer)
-
-    # Messages.
-
-    def call(self, request: Any, from_: From) -> None:
-        """Handle a call by the functions of ``global_``."""
-        match request:
-            case (str("register"), name, Pid() as pid, given, None | Ref() as ref) if (
-                is_hashable(name) and (quorum := _configured(given)) is not None
-            ):
-                self.register(from_, name, pid, quorum, ref)
-            case (str("unregister"), name):
-                self.unregister(name)
-                gen_server.reply(from_, None)
-            case (str("change"), name, str(action), str(member)):
-                self.change(from_, name, action, member)
-            case (str("stop"),):
-                self.stop(from_)
-            case (str("renamed"), str(here)):
-                self.renamed(here)
-                gen_server.reply(from_, None)
-            case (str("members"), name):
-                candidacy = self.holding(name)
-                found = None if candidacy is None else candidacy.candidate.quorum.members
-                gen_server.reply(from_, found)
-            case _:
-                LOG.warning("%s: the lease server does not know the call %r", self.here, request)
-
-    def cast(self, request: Any) -> None:
-        """Handle a cast by the functions of ``global_``."""
-        match request:
-            case (str("monitor"), name, Pid() as pid, Ref() as ref) if is_hashable(name):
-                self.watch(pid)
-                self.freed(self.holders.monitor(name, pid, ref))
-            case (str("decline"), name, Pid() as pid) if is_hashable(name):
-                if (candidacy := self.candidacies.get((name, pid))) is not None:
-                    self.refuse(candidacy)
-            case _:
-                LOG.warning("%s: the lease server does not know the cast %r", self.here, request)
-
-    def info(self, message: Any) -> None:
-        """Handle a message of another lease server, a node, a process or the timer."""
-        match message:
-            case (str("lease"), str(sender), body):
-                self.message(sender, body)
-            case UnreadMessage():
-                self.unread(message)
-            case (str("lease_due"), float(wake)):
-                self.due(wake)
-            case NodeUp(peer) if is_node_name(peer):
-                self.node_up(peer)
-            case NodeDown(peer) if is_node_name(peer):
-                self.node_down(peer)
-            case Down(_, Pid() as pid, reason):
-                self.service.electors.pop(pid, None)
-                self.down(pid, reason)
-            case _:
-                pass  # garbage is ignored, as by the name server
 
     # Events.
 
@@ -293,6 +302,7 @@ class LeaseServerState(Candidates):
 
     def down(self, pid: Pid, reason: Any) -> None:
         """Handle the end of a process of this node."""
+        self.service.electors.pop(pid, None)
         self.watched.pop(pid, None)
         self.holders.pid_down(pid)
         for candidacy in list(self.candidacies.values()):
@@ -318,7 +328,7 @@ class LeaseRestarter(GenServer[Pid | None]):
 
     _otpy_kind = "cluster"  # as the lease server, so that a stopping node kills both in order
 
-    def init(self, arg: Service) -> Ok[Pid | None]:
+    def init(self, arg: Leases) -> Ok[Pid | None]:
         process.flag(trap_exit=True)
         self.service = arg
         return Ok(gen_server.start_link(LeaseServer, arg, name=SERVER))

@@ -207,8 +207,7 @@ class LeaseStore:
         found: Any = self._read(FLOOR)
         if not is_whole(found, 0):
             raise self._bad(FLOOR, f"is not a token but {shown(found):.80}")
-        floor: int = found
-        return floor
+        return found
 
     def _read(self, file: str) -> Any:
         try:

@@ -93,9 +93,8 @@ class NameServer(GenServer["State"]):
             case (str("register_or_monitor"), parts, Ref() as ref) if (
                 registration := registration_of(parts)
             ) is not None:
-                state.do(
-                    state.names.register(state.asked(from_), registration, (registration.pid, ref))
-                )
+                watcher = (registration.pid, ref)
+                state.do(state.names.register(state.asked(from_), registration, watcher))
                 return NoReply()
             case (str("unregister"), name) if is_hashable(name):
                 state.do(state.names.unregister(name))
@@ -119,7 +118,7 @@ class NameServer(GenServer["State"]):
                 state.sync_with(peer, from_)
                 return NoReply()
             case (str("renamed"), str(name)):
-                state.names.rename(name)
+                state.names.node = name  # the node has no peers while it is renamed
                 return Reply(None)
             case _:
                 name = state.node.name
@@ -153,8 +152,8 @@ class NameServer(GenServer["State"]):
                 state.down(ref, reason)
             case Response(Ref() as ref, ok, reason) if ref in state.syncing:
                 gen_server.reply(state.syncing.pop(ref), ok or is_word(reason, NOPROC))
-            case (str("resolver_deadline"), Ref() as ref):
-                state.too_late(ref)
+            case (str("resolver_deadline"), Ref() as ref) if ref in state.conflicts:
+                process.exit(state.conflicts[ref].pid, "kill")
             case _:
                 pass  # garbage is ignored, as in OTP
 
@@ -188,9 +187,8 @@ class State:
 
     def asked(self, from_: From) -> int:
         """Return a number for a request that no earlier server or run of this node has used."""
-        number = (self.node.original_identity.bits & 0x7FFFFFFF) << 32 | next(
-            self.node.numbers
-        ) & 0xFFFFFFFF
+        run = self.node.original_identity.bits & 0x7FFFFFFF
+        number = run << 32 | next(self.node.numbers) & 0xFFFFFFFF
         self.requests[number] = from_
         return number
 
@@ -315,13 +313,11 @@ class State:
             self.node_down(sender)
             self.node_up(sender)
             return
-        if sender not in self.names.peers:
-            first = isinstance(message, Sync)
-            if not first:
-                self.send(sender, Again())  # its earlier messages were lost here
+        if sender not in self.names.peers and not isinstance(message, Sync):
+            self.send(sender, Again())  # its earlier messages were lost here
             self.node_up(sender)
-            if not first:
-                return
+            return
+        self.node_up(sender)
         self.heard[sender] = None
         if message is not None:  # garbage is ignored, as in OTP
             self.do(self.names.message(sender, message))
@@ -387,12 +383,6 @@ class State:
             process.self_pid(), ("resolver_deadline", ref), RESOLVER_DEADLINE
         )
         self.conflicts[ref] = Conflict(name, first, second, pid, timer)
-
-    def too_late(self, ref: Ref) -> None:
-        """Kill a resolver whose deadline has passed."""
-        conflict = self.conflicts.get(ref)
-        if conflict is not None:
-            process.exit(conflict.pid, "kill")
 
     def decided(self, ref: Ref, reason: Any) -> None:
         """Apply the choice of a resolver that ended; if it failed, ``first`` keeps the name."""

@@ -8,7 +8,7 @@ one such answer is on its way to a peer at a time.
 
 | event                            | effect                                             |
 |----------------------------------|----------------------------------------------------|
-| node up                          | ``Discover``: send the vector to the replica there |
+| node up                          | the server sends ``greeting`` to the replica there |
 | a vector of an unknown replica   | watch it, send it our vector and what it lacks     |
 | a vector that lacks old events   | send them                                          |
 | an answer to our vector          | apply it, and send our new vector                  |
@@ -21,7 +21,6 @@ one such answer is on its way to a peer at a time.
 | peer lost for ``ABSENCE_TIMEOUT`` | drop it too; if it returns, it gets the whole map |
 """
 
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from otpy._crdt._machines.messages import Message, Received, Seen, packed
@@ -44,13 +43,6 @@ LAST_CHANGES_TIMEOUT = 10.0  # seconds after the end of a replica for its last c
 
 
 @dataclass(slots=True)
-class Discover:
-    """Send ``Exchange.greeting`` to the replica on a node, if there is one."""
-
-    node: str
-
-
-@dataclass(slots=True)
 class Send:
     """Send a message to a replica on another node."""
 
@@ -66,7 +58,7 @@ class SendChanges:
     changes: Changes
 
 
-Effect = Discover | Send | SendChanges | Watch | Unwatch
+Effect = Send | SendChanges | Watch | Unwatch
 Effects = list[Effect]
 
 
@@ -118,10 +110,6 @@ class Exchange:
         # True from meeting a peer with a long history, if this replica has hardly any, until this
         # replica has received that history.
         self.is_catching_up = False
-
-    def node_up(self, node: str) -> Effects:
-        """Handle a node that came up, or that was up when the replica started."""
-        return [Discover(node)]
 
     def greeting(self) -> Seen:
         """Return the message that makes this replica known to another one."""
@@ -389,7 +377,8 @@ class Exchange:
         if any(self.map.deletes.values()):
             members = [self.map.vector, *(peer.seen for peer in self.peers.values())]
             members += [seen for seen, _ in self.away.values()]
-            self.map.forget(_least(self.map.vector, members))
+            stable = {one: min(seen.get(one, 0) for seen in members) for one in self.map.vector}
+            self.map.forget(stable)
         peers = self.peers.values()
         everyone = [peer.latest for peer in peers]
         # An answer on its way brings a peer versions that it does not have yet.
@@ -441,8 +430,3 @@ def _has_many(events: Vector) -> bool:
 
 def _covers(seen: Vector, wanted: Vector) -> bool:
     return all(seen.get(one, 0) >= number for one, number in wanted.items())
-
-
-def _least(vector: Vector, members: Iterable[Vector]) -> Vector:
-    members = list(members)
-    return {one: min(seen.get(one, 0) for seen in members) for one in vector}

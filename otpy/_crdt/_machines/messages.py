@@ -216,11 +216,7 @@ def _fits(value: Any, types: frozenset[type]) -> bool:
     """Return whether a block can have this key or value: a scalar, or an encoded value."""
     if type(value) is int:
         return -INT_LIMIT <= value < INT_LIMIT
-    return type(value) in types or _is_encoded(value)
-
-
-def _is_encoded(value: Any) -> bool:
-    return is_tuple(value) and len(value) == 1 and type(value[0]) is bytes
+    return type(value) in types or (is_tuple(value) and len(value) == 1 and type(value[0]) is bytes)
 
 
 def _read_block(

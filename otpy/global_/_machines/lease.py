@@ -389,10 +389,7 @@ class Candidate:
         if self.proposal is not None or not self._stands():
             return []
         pending = [one.pending for one in self.granted.values() if one.pending is not None]
-        if pending:
-            self.proposal = max(pending).members
-        else:
-            self.proposal = self.wish
+        self.proposal = max(pending).members if pending else self.wish
         return self._propose()
 
     def _propose(self) -> Effects:

@@ -312,19 +312,11 @@ class Names(msgspec.Struct):
     @property
     def coordinator(self) -> str:
         """The node that grants names, according to this node."""
-        return min(self.node, *self.peers) if self.peers else self.node
+        return min([self.node, *self.peers])
 
     def owns(self, pid: Pid) -> bool:
         """Return whether the process is local; it may be older than the node's name."""
         return pid.node == self.node or pid.node == NO_NODE
-
-    def rename(self, node: str) -> None:
-        """Change the name of this node, which must have no peers."""
-        self.node = node
-
-    def holder(self, name: Any) -> Pid | None:
-        claims = self.table.get(name)
-        return min(claims) if claims else None
 
     def register(
         self, request: Any, registration: Registration, watch: Watcher | None = None
@@ -473,19 +465,15 @@ class Names(msgspec.Struct):
             case Free(name, pid):
                 return self._withdraw(name, pid, "unregistered") if self.owns(pid) else []
             case Sync(claims):
-                return self._synced(sender, claims)
+                effects = self._forget_peer(sender, claims)
+                for name, pid, resolver in claims:
+                    self._put(name, pid, resolver)
+                    effects += self._conflict(name, pid)
+                return effects
             case Resolved(name, pid):
                 return self._resolved_elsewhere(name, pid)
             case _:
                 assert_never(message)
-
-    def _synced(self, sender: str, claims: Iterable[SyncedClaim]) -> Effects:
-        """Take over all claims of a node, in place of those that it has sent before."""
-        effects = self._forget_peer(sender, claims)
-        for name, pid, resolver in claims:
-            self._put(name, pid, resolver)
-            effects += self._conflict(name, pid)
-        return effects
 
     # The coordinator.
 
@@ -671,7 +659,11 @@ class Names(msgspec.Struct):
                 effects.append(Lost(name, None, mine, how))
             elif mine == second:
                 effects += self._withdraw(name, mine, "name_conflict")
-                effects.append(_fate(how, name, mine, first))
+                if how == RANDOM_NOTIFY:
+                    effects.append(Notify(mine, ("global_name_conflict", name)))
+                else:
+                    reason = "kill" if how == RANDOM_EXIT else ("name_conflict", name, first)
+                    effects.append(ExitPid(mine, reason))
                 effects.append(Lost(name, first, mine, how))
         return effects
 
@@ -711,9 +703,3 @@ class Names(msgspec.Struct):
         if node == self.node:
             return self.message(node, message)
         return [Send(node, message)]
-
-
-def _fate(how: str, name: Any, loser: Pid, winner: Pid) -> Effect:
-    if how == RANDOM_NOTIFY:
-        return Notify(loser, ("global_name_conflict", name))
-    return ExitPid(loser, "kill" if how == RANDOM_EXIT else ("name_conflict", name, winner))

@@ -1,11 +1,4 @@
-"""An alarm for events that occur too often, by a sliding window.
-
-| event                                        | result                       |
-|----------------------------------------------|------------------------------|
-| more than ``limit`` within ``seconds``       | TooOften, at most once every |
-|                                              | ``seconds``                  |
-| any other                                    | None                         |
-"""
+"""An alarm for more than ``limit`` events within ``seconds``. It rings once in that time."""
 
 from collections import deque
 

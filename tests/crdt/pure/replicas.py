@@ -7,7 +7,7 @@ is notified after what has arrived. Replicas end and start again as new processe
 from collections import Counter, deque
 from random import Random
 
-from otpy._crdt._machines.exchange import Discover, Exchange, Send, SendChanges
+from otpy._crdt._machines.exchange import Exchange, Send, SendChanges
 from otpy._crdt._machines.messages import packed, read
 from otpy.global_._machines.names import Unwatch, Watch
 from otpy.terms.pid import Pid
@@ -41,7 +41,7 @@ class Network:
             return
         self.sessions[one, other], self.sessions[other, one] = deque(), deque()
         for here, there in ((one, other), (other, one)):
-            self.do(here, self.replicas[here].node_up(there))
+            self.send(here, there, self.replicas[here].greeting())
 
     def cut(self, one, other, ended=False):
         if (one, other) not in self.sessions:
@@ -62,8 +62,6 @@ class Network:
     def do(self, name, effects):
         for effect in effects:
             match effect:
-                case Discover(node):
-                    self.send(name, node, self.replicas[name].greeting())
                 case Send(pid, message):
                     self.send(name, pid.node, message)
                 case SendChanges(pid, changes):

@@ -213,7 +213,7 @@ def test_a_resolver_that_decides_too_late_changes_nothing() -> None:
     assert resolve == g.Resolve("x", first, second, "m:f")
     machine.message("b", Gone("x", second, "killed"))
     assert machine.resolved("x", first, second, second) == []
-    assert machine.holder("x") == first
+    assert min(machine.table["x"]) == first
 
 
 def test_a_claim_that_loses_before_its_registration_is_answered_is_refused() -> None:
@@ -225,7 +225,7 @@ def test_a_claim_that_loses_before_its_registration_is_answered_is_refused() -> 
     machine.node_up("b")
     lost = machine.message("b", Sync((SyncedClaim("x", first, g.DEFAULT),)))
     assert [effect for effect in lost if isinstance(effect, g.ExitPid | g.Notify)] == []
-    assert machine.holder("x") == first
+    assert min(machine.table["x"]) == first
     assert machine.message("c", ClaimResult(1, True, ())) == [], "b was asked as well"
     answered = machine.message("b", ClaimResult(1, False, ()))
     assert g.Answer(1, False, (first,), "x") in answered
@@ -243,11 +243,11 @@ def test_a_claim_that_may_be_refused_is_put_before_a_new_node_and_does_not_win()
     assert sync == Sync(())
     b.message("a", sync)
     assert b.message("a", claim) == [g.Send("a", ClaimResult(1, False, (second,)))]
-    assert b.holder("x") == second
+    assert min(b.table["x"]) == second
     a.message("b", ClaimResult(1, False, (second,)))
     answered = a.message("c", ClaimResult(1, True, ()))
     assert g.Answer(1, False, (second,), "x") in answered
-    assert a.holder("x") is None
+    assert "x" not in a.table
 
 
 def test_a_new_nodes_holder_wins_over_a_claim_that_may_be_refused() -> None:
@@ -259,7 +259,7 @@ def test_a_new_nodes_holder_wins_over_a_claim_that_may_be_refused() -> None:
     machine.node_up("b")
     decided = machine.message("b", Sync((SyncedClaim("x", second, g.DEFAULT),)))
     assert [e for e in decided if isinstance(e, g.Resolve | g.ExitPid | g.Notify)] == []
-    assert machine.holder("x") == second
+    assert min(machine.table["x"]) == second
     machine.message("c", ClaimResult(1, True, ()))
     assert g.Answer(1, False, (second,), "x") in machine.message("b", ClaimResult(1, True, ()))
 
@@ -283,7 +283,7 @@ def test_how_a_name_was_registered_says_what_becomes_of_who_sorts_last(how: str,
     lost = machine.message("b", Sync((SyncedClaim("x", FIRST, how),)))
     assert g.Send("b", Gone("x", SECOND, "name_conflict")) in lost
     assert [one for one in lost if isinstance(one, g.ExitPid | g.Notify)] == [fate]
-    assert machine.holder("x") == FIRST
+    assert min(machine.table["x"]) == FIRST
 
 
 @pytest.mark.parametrize(

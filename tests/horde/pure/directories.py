@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from itertools import combinations, count
 from random import Random
 
-from otpy._crdt._machines.exchange import Discover, Exchange, Send, SendChanges
+from otpy._crdt._machines.exchange import Exchange, Send, SendChanges
 from otpy._crdt._machines.messages import packed, read
 from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._members._machines.liveness import LEAVING, Liveness
@@ -77,7 +77,9 @@ class Supervisor:
     def hear(self, sender, message):
         match message:
             case Up():
-                self.do(self.exchange.node_up(sender.node))
+                for pid in self.cluster.supervisors:
+                    if pid.node == sender.node:
+                        self.cluster.send(self.me, pid, self.exchange.greeting())
             case Down(has_ended):
                 self.do(self.exchange.lost(sender, has_ended, self.cluster.now))
             case Claim() | Grant() | Release():
@@ -92,10 +94,6 @@ class Supervisor:
     def do(self, effects):
         for effect in effects:
             match effect:
-                case Discover(node):
-                    for pid in self.cluster.supervisors:
-                        if pid.node == node:
-                            self.cluster.send(self.me, pid, self.exchange.greeting())
                 case Send(pid, message):
                     self.cluster.send(self.me, pid, message)
                 case SendChanges(pid, changes):
