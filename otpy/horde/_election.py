@@ -1,5 +1,6 @@
 """The election ``Horde``, in which the leader is the holder of a key in a ``horde.registry``."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -89,10 +90,8 @@ class HordeStore(Store[bool]):
         return Lost("key_gone" if holder is None else "other_holder")
 
     def release(self, session: bool, timeout: float) -> None:
-        try:
+        with suppress(NotRegistered):  # the registry has ended, and its keys with it
             registry._release_name(self.key, self.pid)
-        except NotRegistered:
-            pass  # the registry has ended, and its keys with it
 
     def holder(self, timeout: float) -> Holder | None:
         pid = self.election.leads()

@@ -489,8 +489,11 @@ def _key_of(found: LocalHorde, child: Pid | Via | FailingChild, timeout: float |
             key = children.by_pid.get(child)
         elif (pid := gen_server.whereis(child)) is not None and pid in children.by_pid:
             key = children.by_pid.get(pid)
+        elif child.module is registry:
+            name = claim(local_key(child.key[0]), stored_key(child.key[1]))
+            key = next(iter(children.claims.get(name, ())), None)
         else:
-            key = next(iter(children.claims.get(_claim_of(child), ())), None)
+            key = None
         if key is not None:
             return key
         for server in found.members() if found.has_keys else ():
@@ -500,13 +503,6 @@ def _key_of(found: LocalHorde, child: Pid | Via | FailingChild, timeout: float |
         # The child's entry may still be in the mailbox of this node's supervisor.
         gen_server.call(found.pid, ("sync",), timeout)
     raise ChildError("not_found")
-
-
-def _claim_of(name: Via) -> bytes:
-    """Return the value under which a child reserves a name; empty for another registry's name."""
-    if name.module is not registry:
-        return b""
-    return claim(local_key(name.key[0]), stored_key(name.key[1]))
 
 
 def failing_children(horde: Name) -> list[FailingChild]:

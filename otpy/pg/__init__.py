@@ -27,6 +27,7 @@ from otpy._behaviours.child_spec import ChildSpec
 from otpy._runtime._current import check_may_wait, current, ends_caller
 from otpy._runtime.arguments import checked_ref
 from otpy._runtime.node import Node
+from otpy._runtime.process_state import behaviour_of
 from otpy._runtime.waiting import take_answer
 from otpy.pg._server import (
     Join,
@@ -36,12 +37,10 @@ from otpy.pg._server import (
     ScopeServer,
     UpdateMonitor,
     begin_monitor,
-    begin_scope_monitor,
     checked_key,
     key_of,
     local_groups,
     readable,
-    starting,
 )
 from otpy.terms.errors import BadArgument, CallExit, NotRegistered, with_request
 from otpy.terms.messages import GroupJoin, GroupLeave
@@ -107,8 +106,7 @@ def join(
     """
     check_may_wait("pg.join")
     name = _name(scope)
-    request: Any = Join(checked_key(group), _checked_members("join", pids))
-    _ask("join", group, name, request)
+    _ask("join", group, name, Join(checked_key(group), _checked_members("join", pids)))
 
 
 def leave(
@@ -121,7 +119,7 @@ def leave(
     """
     check_may_wait("pg.leave")
     name = _name(scope)
-    request: Any = Leave(checked_key(group), _checked_members("leave", pids))
+    request = Leave(checked_key(group), _checked_members("leave", pids))
     left: bool = _ask("leave", group, name, request)
     return left
 
@@ -193,7 +191,15 @@ def monitor_scope(*, scope: ScopeName = DEFAULT) -> tuple[Ref, dict[Any, list[Pi
     works for each of them.
     """
     found = _running("monitor_scope", scope)
-    ref, table = begin_scope_monitor(found)
+
+    def begin(ref: Ref, pid: Pid) -> list[tuple[Any, list[Pid]]]:
+        table = found.groups.monitor_scope(ref, pid)
+        known = readable(list(table))
+        for key in table.keys() - {key for key, _ in known}:
+            found.missed.setdefault(key, {})[ref] = None
+        return [(group, table[key]) for key, group in known]
+
+    ref, table = begin_monitor(found, begin)
     groups: dict[Any, list[Pid]] = {}
     for group, members in table:
         try:
@@ -273,10 +279,13 @@ def _missing(scope: str) -> str:
 
 def _reading(scope: ScopeName) -> tuple[Node, Scope]:
     node, name = current().node, _name(scope)
-    found = node.own(Scopes).find(node, name) or starting(node, name)
-    if found is None:
+    if (found := node.own(Scopes).find(node, name)) is not None:
+        return node, found
+    pid = node.names.whereis(name)
+    proc = None if pid is None else node.procs.get(pid)
+    if proc is None or not isinstance(behaviour_of(proc).module, ScopeServer):
         raise NotRegistered(_missing(name))
-    return node, found
+    return node, Scope(name, proc.pid)  # empty, because the server has not run its ``init`` yet
 
 
 __all__ = [

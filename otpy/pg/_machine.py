@@ -187,6 +187,8 @@ class Groups:
 
     def join(self, key: Key, pids: Sequence[Pid]) -> Effects:
         """Add local processes to a group."""
+        if not pids:
+            return []
         effects: Effects = []
         for pid in pids:
             held = self.local.get(pid)
@@ -194,8 +196,6 @@ class Groups:
                 held = self.local[pid] = {}
                 effects.append(Watch(pid))
             held[key] = held.get(key, 0) + 1
-        if not pids:
-            return []
         self._add(self.counts, key, pids)
         for part in self._parts(pids):
             effects += self._broadcast(Join(self.pid, key, part))
@@ -313,9 +313,7 @@ class Groups:
         peer = self.peers.get(pid.node)
         effects: Effects = []
         if peer is not None and peer.pid != pid:
-            if (pid.started, pid.bits) == (peer.pid.started, peer.pid.bits) and (
-                pid.number < peer.pid.number
-            ):
+            if pid.creation == peer.pid.creation and pid.number < peer.pid.number:
                 return []  # the scope has been restarted there since
             effects += [Unwatch(peer.pid), *self.peer_down(peer.pid)]
             peer = None
@@ -331,8 +329,7 @@ class Groups:
     def more(self, pid: Pid) -> Effects:
         """Send the next piece to a peer."""
         peer = self.peers.get(pid.node)
-        current = peer is not None and peer.pid == pid and peer.unsent
-        return self._piece(peer, False) if current and peer is not None else []
+        return self._piece(peer, False) if peer and peer.pid == pid and peer.unsent else []
 
     def _piece(self, peer: Peer, first: bool) -> Effects:
         entries: list[Entry] = []

@@ -20,7 +20,7 @@ from otpy._runtime.dead_pids import DeadPids
 from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
-from otpy._runtime.process_state import From, behaviour_of
+from otpy._runtime.process_state import From
 from otpy._runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy._system.thread_locks import RLock
 from otpy.gen_server import GenServer
@@ -184,28 +184,6 @@ def begin_monitor[T](scope: Scope, begin: Callable[[Ref, Pid], T]) -> tuple[Ref,
         members = begin(ref, me.pid)
     me.node.delivery.put_message(scope.pid, UpdateMonitor(me.pid))
     return ref, members
-
-
-def begin_scope_monitor(scope: Scope) -> tuple[Ref, list[tuple[Any, list[Pid]]]]:
-    """Let the current process monitor a scope; return the readable groups with their members."""
-
-    def begin(ref: Ref, pid: Pid) -> list[tuple[Any, list[Pid]]]:
-        table = scope.groups.monitor_scope(ref, pid)
-        found = readable(list(table))
-        for key in table.keys() - {key for key, _ in found}:
-            scope.missed.setdefault(key, {})[ref] = None
-        return [(group, table[key]) for key, group in found]
-
-    return begin_monitor(scope, begin)
-
-
-def starting(node: Node, name: str) -> Scope | None:
-    """Return an empty scope if the server of that name has not run its ``init`` yet, else None."""
-    pid = node.names.whereis(name)
-    proc = None if pid is None else node.procs.get(pid)
-    if proc is None or not isinstance(behaviour_of(proc).module, ScopeServer):
-        return None
-    return Scope(name, proc.pid)
 
 
 @dataclass(frozen=True, slots=True)

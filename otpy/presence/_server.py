@@ -68,11 +68,19 @@ class Tracker:
         self.ended = Ended(me.pid, CHANGED)
         self.handler: Pid | None = None
         self.attached_at = float("-inf")
+        self.waits = False  # True while a ``GRACE_DUE`` is due
         title = f"presence {local_key(name)}"
         problem = Problem(me.node, LOG, "unreadable_values", title, outlives=True)
         # Topic, key and process of the entries that readers have left out.
         self.unread: Unread[tuple[str, str | int, Pid]] = Unread(
             problem, f"{title} has entries that cannot be read"
+        )
+
+    def __repr__(self) -> str:
+        presences = self.presences
+        return (
+            f"topics: {len(presences.topics)}, entries: {presences.size()}, "
+            f"of this node: {len(presences.local)}"
         )
 
     def serve(self, me: Process) -> None:
@@ -86,6 +94,7 @@ class Tracker:
                 self.replica.map = self.replica.exchange.map = held
             self.ended = Ended(me.pid, CHANGED)  # notes the processes that end from now on
             self.running = True
+            self.waits = False
             for pid in list(self.presences.held):
                 if pid not in self.node.procs:
                     self.presences.pid_down(pid)
@@ -158,20 +167,7 @@ def find(node: Node, name: Name) -> Tracker:
     return found
 
 
-class State:
-    def __init__(self, tracker: Tracker) -> None:
-        self.tracker = tracker
-        self.waits = False  # True while a ``GRACE_DUE`` is due
-
-    def __repr__(self) -> str:
-        presences = self.tracker.presences
-        return (
-            f"topics: {len(presences.topics)}, entries: {presences.size()}, "
-            f"of this node: {len(presences.local)}"
-        )
-
-
-class PresenceServer(InternalServer[State]):
+class PresenceServer(InternalServer[Tracker]):
     """The server of a tracker on one node."""
 
     title = "Presence"
@@ -191,19 +187,17 @@ class PresenceServer(InternalServer[State]):
         me.node.listings["presence"] = partial(_list_trackers, me.node, trackers)
         me.node.connections.end_readers[me.pid] = None
         tracker.replica.start()
-        state = State(tracker)
-        self._settle(state)
-        return Ok(state)
+        self._settle(tracker)
+        return Ok(tracker)
 
-    def handle_info(self, message: Any, state: State) -> Any:
-        tracker = state.tracker
+    def handle_info(self, message: Any, tracker: Tracker, /) -> Any:
         presences, replica = tracker.presences, tracker.replica
         peers = current().node.connections.peers
         match message:
             case (str("$changed"),):
                 tracker.ended.woken()
             case (str("$look"),):
-                state.waits = False
+                tracker.waits = False
             case NodeEnded(node):
                 if node not in peers:
                     with tracker.lock:
@@ -211,7 +205,7 @@ class PresenceServer(InternalServer[State]):
             case _:
                 keys = replica.handle(message)
                 if keys is None:
-                    return super().handle_info(message, state)
+                    return super().handle_info(message, tracker)
                 tracker.work(presences.changed(keys))
                 if isinstance(message, NodeUp) and message.node in peers:
                     with tracker.lock:
@@ -221,12 +215,11 @@ class PresenceServer(InternalServer[State]):
                 if message == ("$tick",) and replica.exchange.is_first():
                     with tracker.lock:
                         presences.forget(replica.me.node.clock.now())
-        self._settle(state)
+        self._settle(tracker)
         return None
 
-    def _settle(self, state: State) -> None:
+    def _settle(self, tracker: Tracker) -> None:
         """Remove the entries of ended processes, send what has changed, and report it."""
-        tracker = state.tracker
         presences, node = tracker.presences, tracker.node
         while True:
             others = [peer.pid for peer in tracker.replica.exchange.peers.values()]
@@ -242,14 +235,14 @@ class PresenceServer(InternalServer[State]):
             if not tracker.ended.pids:
                 break
             yield_between_steps()
-        if wait is not None and not state.waits:
-            state.waits = True
+        if wait is not None and not tracker.waits:
+            tracker.waits = True
             process.send_after(tracker.replica.me.pid, GRACE_DUE, wait)
 
-    def terminate(self, reason: Any, state: State) -> None:
+    def terminate(self, reason: Any, state: Tracker) -> None:
         if is_shutdown(reason):
-            state.tracker.stop()
-            state.tracker.replica.flush()
+            state.stop()
+            state.replica.flush()
 
 
 def _list_trackers(node: Node, found: Trackers, own: bool) -> Iterator[dict[str, Any]]:

@@ -28,17 +28,7 @@ from otpy._runtime.arguments import check_flag, check_function
 from otpy._runtime.process_state import Process
 from otpy._runtime.threads import LockedProcess
 from otpy.registry._machine import Entry, Row, UniqueEntries
-from otpy.registry._server import (
-    Keys,
-    Name,
-    Partition,
-    Registry,
-    Table,
-    find,
-    here,
-    options,
-    spec_of,
-)
+from otpy.registry._server import Keys, Name, Partition, Registry, Table, find, here, options
 from otpy.terms.errors import (
     AlreadyRegistered,
     BadArgument,
@@ -95,7 +85,7 @@ def child_spec(
 
     Arguments and exceptions are those of ``start_link``.
     """
-    return spec_of(
+    return Registry.child_spec(
         options(keys=keys, name=name, partitions=partitions, listeners=listeners, meta=meta)
     )
 
@@ -127,7 +117,9 @@ def _register(me: Process, table: Table, key: Any, value: Any) -> Pid:
         holder = partition.entries.holder(key, procs)
         if holder is not None:
             raise AlreadyRegistered(key, holder)
-        owner = _join(me, table, owner)
+        if owner is None or owner not in procs:
+            raise NoProcess(f"the registry {table.name!r} is being restarted")
+        process.link(owner)
     # The partition's process learns of a death only when the send lock is free. So it removes all
     # that was written before, and nothing is written after.
     if isinstance(me, LockedProcess):
@@ -146,15 +138,8 @@ def _register(me: Process, table: Table, key: Any, value: Any) -> Pid:
     return owner
 
 
-def _join(me: Process, table: Table, owner: Pid | None) -> Pid:
-    if owner is None or owner not in me.node.procs:
-        raise NoProcess(f"the registry {table.name!r} is being restarted")
-    process.link(owner)
-    return owner
-
-
 def _leave(pid: Pid, partition: Partition) -> None:
-    if partition.owner is not None and not partition.entries.has(pid):
+    if partition.owner is not None and pid not in partition.entries.owned:
         process.unlink(partition.owner)
 
 

@@ -105,9 +105,6 @@ class UniqueEntries:
                 dropped.append((kept, entry))
         return more
 
-    def has(self, pid: Pid) -> bool:
-        return pid in self.owned
-
     def lookup(self, key: Any, alive: Container[Pid]) -> list[Entry]:
         """Return the live holder and its value, as a list of at most one entry."""
         entry = self.table.get(key if type(key) in PLAIN else exact(key))
@@ -206,9 +203,6 @@ class DuplicateEntries:
             return True
         self.owned.pop(pid, None)
         return False
-
-    def has(self, pid: Pid) -> bool:
-        return pid in self.owned
 
     def lookup(self, key: Any, alive: Container[Pid]) -> list[Entry]:
         """Return the entries of live processes, in the order of registration."""

@@ -145,7 +145,8 @@ class Registry(Supervisor):
     def child_spec(cls, arg: RegistryOptions | AnyOptions | None, /) -> ChildSpec:
         if arg is None:  # as in ``supervisor.child_spec(Registry, id=..., start=...)``
             return of_class(cls, arg, type="supervisor")
-        return spec_of(cls._checked(arg))
+        checked = cls._checked(arg)
+        return ChildSpec(checked["name"], (Registry.start_link, (checked,)), type="supervisor")
 
     @staticmethod
     def _checked(arg: Any) -> dict[str, Any]:
@@ -200,10 +201,6 @@ def options(
         "listeners": listeners,
         "meta": meta,
     }
-
-
-def spec_of(checked: dict[str, Any]) -> ChildSpec:
-    return ChildSpec(checked["name"], (Registry.start_link, (checked,)), type="supervisor")
 
 
 def find(node: Node, name: Name) -> Table:

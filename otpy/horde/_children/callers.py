@@ -46,8 +46,10 @@ class Callers:
     def restart(self, key: Key, caller: From) -> None:
         if self.children.revive(key):
             self.starts[key] = caller
+        elif (entry := self.children.entry(key)) is None or entry.state in FINAL:
+            reply(caller, (False, "not_found"))
         else:
-            reply(caller, (False, _why_not_restarted(self.children.entry(key))))
+            reply(caller, (False, "running" if entry.state == "running" else "restarting"))
 
     def abandon(self, key: Key) -> None:
         """End a child because the caller of ``start_child`` has stopped waiting for it."""
@@ -129,9 +131,3 @@ def encoded_failure(reason: Any) -> bytes:
         return encode(("failed", reason), "reason")
     except NotSendable:
         return encode(("failed", shown(reason)))
-
-
-def _why_not_restarted(entry: Entry | None) -> str:
-    if entry is None or entry.state in FINAL:
-        return "not_found"
-    return "running" if entry.state == "running" else "restarting"

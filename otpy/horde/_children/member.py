@@ -8,7 +8,7 @@ from otpy._crdt._machines.replicated_map import Key
 from otpy._runtime.process_state import Process
 from otpy.horde._children._machines.supervisor import Children, Distribution
 from otpy.horde._children.choosing import Function
-from otpy.horde._members._machines.liveness import Liveness
+from otpy.horde._members._machines.liveness import CHILDREN_TIMEOUT, Liveness
 from otpy.horde._members.same_store import StoreReplica
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
@@ -35,6 +35,11 @@ class Options:
     limit_moves: bool
     distribute_moves: bool
     hand_off_timeout: float | None
+
+    @property
+    def longest_stop(self) -> float | None:
+        """The seconds for a child to stop after its supervisor was killed."""
+        return None if self.quorum is None else CHILDREN_TIMEOUT
 
 
 class Member:

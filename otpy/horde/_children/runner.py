@@ -51,6 +51,7 @@ from otpy.horde._children.local_child import (
     is_standby,
     local_child_of,
 )
+from otpy.horde._children.member import Options
 from otpy.horde._children.reports import LOG
 from otpy.horde._registry.server import Registries
 from otpy.terms.backoff import Backoff, backoff_of
@@ -75,17 +76,6 @@ AGAIN = ("$again",)
 HURRY = ("$hurry",)  # tells a runner to cut short its pause before a restart
 
 
-@dataclass(frozen=True, slots=True)
-class Rules:
-    """The options of a horde that decide how its children are restarted and stopped."""
-
-    max_restarts: int
-    max_seconds: float
-    backoff: Any
-    longest_stop: float | None  # seconds for a child to stop after the supervisor was killed
-    horde: str  # the name of the horde
-
-
 @dataclass(slots=True)
 class Running:
     """The state of a runner. ``has_run`` is True for a child that ran before, on any node."""
@@ -94,7 +84,7 @@ class Running:
     local: LocalChild
     child: Child
     has_run: bool
-    rules: Rules
+    options: Options
     pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
     checks: int = 0  # how often the runner has found the child's name taken
     watched: Pid | None = None  # the monitored process that holds the child's name
@@ -123,18 +113,18 @@ class Runner(InternalServer[Running]):
     def children(self, state: Running) -> list[Child]:
         return [state.child]
 
-    def init(self, arg: tuple[Pid, LocalChild, bool, Rules, tuple[Any, ...]]) -> Any:
+    def init(self, arg: tuple[Pid, LocalChild, bool, Options, tuple[Any, ...]]) -> Any:
         process.flag(trap_exit=True)
-        parent, local, has_run, rules, ended = arg
-        self._otpy_reports_as = rules.horde
+        parent, local, has_run, options, ended = arg
+        horde = self._otpy_reports_as = local_key(options.name)
         spec = local.spec
         process.put(LOCAL_CHILD, local)
         me = current()
-        me.term = TermPerChild(me, rules.horde)
-        option = rules.backoff if spec.backoff is None else spec.backoff
+        me.term = TermPerChild(me, horde)
+        option = options.backoff if spec.backoff is None else spec.backoff
         child = Child(spec.id if is_hashable(spec.id) else ID, spec.restart, spec=spec)
         child.backoff = backoff_of(option, DEFAULT_BACKOFF)
-        state = Running(parent, local, child, has_run, rules, option is not None)
+        state = Running(parent, local, child, has_run, options, option is not None)
         return Ok(state, continue_=ended)
 
     def handle_continue(self, continue_arg: Any, state: Running) -> Any:
@@ -180,7 +170,7 @@ class Runner(InternalServer[Running]):
     def terminate(self, reason: Any, state: Running) -> None:
         is_taken = not state.local.enter()
         pid = state.child.pid
-        longest = state.rules.longest_stop
+        longest = state.options.longest_stop
         if state.local.data is not None and not is_taken:
             state.local.report_left_behind()
         if pid is None or (is_taken and pid not in current().node.procs):
@@ -274,7 +264,12 @@ class Runner(InternalServer[Running]):
     def _exited(self, state: Running, reason: Any) -> Any:
         child = state.child
         local = state.local
-        self._note_exit(state, reason)
+        note_end(child, reason)
+        if ended_badly(child, reason):
+            restarts = local.wants_restart(reason)
+            then = "the horde restarts it" if restarts else "is not restarted"
+            report(child, "child_terminated", reason, "terminated", then=then)
+        child.pid = None
         if not is_demotion(reason):
             local.data = local.left_behind()
             local.handed_over = None
@@ -294,28 +289,19 @@ class Runner(InternalServer[Running]):
             return None
         return self._wait_for_name(state, None if local.refused is None else reason[3])
 
-    def _note_exit(self, state: Running, reason: Any) -> None:
-        note_end(state.child, reason)
-        if ended_badly(state.child, reason):
-            restarts = state.local.wants_restart(reason)
-            then = "the horde restarts it" if restarts else "is not restarted"
-            report(state.child, "child_terminated", reason, "terminated", then=then)
-        state.child.pid = None
-
     def _failed(self, state: Running, reason: Any, ran: float | None) -> Any:
         """Schedule a restart, or give the child up.
 
         ``ran`` is how many seconds the child ran before it crashed, or None if it failed to start.
         """
         child = state.child
-        rules = state.rules
         node = current().node
         now = node.clock.now()
         backoff = child.backoff
         if backoff is not None and ran is not None and ran >= backoff.reset_after:
             child.failures = 0
         if backoff is None or not (state.pauses_at_once or child.failures or ran is None):
-            if admit(state.recent, rules.max_restarts, rules.max_seconds, now):
+            if admit(state.recent, state.options.max_restarts, state.options.max_seconds, now):
                 process.send(process.self_pid(), AGAIN)
                 return None
             what = "was given up" if backoff is None else "was given up until after a pause"
@@ -340,12 +326,14 @@ class Runner(InternalServer[Running]):
             return True
         try:
             sys.suspend(pid, ANSWER_TIMEOUT)
-            answer = _within(ANSWER_TIMEOUT, function, sys.get_state(pid, ANSWER_TIMEOUT))
+            asker = process.spawn_monitor(_return, function, sys.get_state(pid, ANSWER_TIMEOUT))
+            down = _exit_within(*asker, ANSWER_TIMEOUT)
         except CallExit:
             return False  # the child has ended or hangs
         finally:
             with suppress(CallExit):
                 sys.resume(pid, ANSWER_TIMEOUT)
+        answer = f"no result in {ANSWER_TIMEOUT:g} s" if down is None else down.reason
         if is_tuple(answer) and answer[:1] == ("returned",):
             return bool(answer[1])
         text = "%r.may_move failed, so the child stays on this node: %s"
@@ -398,15 +386,6 @@ def _exit_within(pid: Pid, ref: Ref, seconds: float) -> Down | None:
         process.exit(pid, KILL)
         return None
     return down
-
-
-def _within(seconds: float, function: Callable[[Any], Any], state: Any) -> Any:
-    """Call a user's function in a new process, and return the exit reason of that process.
-
-    The reason is ``("returned", value)`` if the function returned within ``seconds``.
-    """
-    down = _exit_within(*process.spawn_monitor(_return, function, state), seconds)
-    return f"no result in {seconds:g} s" if down is None else down.reason
 
 
 def _return(function: Callable[[Any], Any], state: Any) -> None:

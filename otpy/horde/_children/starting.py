@@ -37,7 +37,8 @@ def add_child(
         where = _chosen(found, spec, encoded, unable) if node is None else node
         left = None if timeout is None else max(0.0, until - now())
         ok, value = _start(found, key or process.make_ref(), encoded, named, where, left)
-        if ok or node is not None or not _is_unreadable(value):
+        is_unreadable = is_tuple(value) and is_tuple(value[1]) and value[1][:1] == (NOT_READABLE,)
+        if ok or node is not None or not is_unreadable:
             break
         unable.append(value[1][2])
         if all(one.node in unable for one in found.able()):
@@ -76,10 +77,6 @@ def _start(
         gen_server.cast(found.pid, ("abandon", key))
         raise
     return answer
-
-
-def _is_unreadable(value: Any) -> bool:
-    return is_tuple(value) and is_tuple(value[1]) and value[1][:1] == (NOT_READABLE,)
 
 
 def _chosen(found: Member, spec: ChildSpec, encoded: bytes, unable: list[str]) -> str | None:

@@ -153,7 +153,7 @@ class KeyHost:
 
     def _prepare_for_keys(self) -> None:
         self.has_had_keys = True
-        arguments = self.horde.pid, self.without_runner, self.server.rules.longest_stop
+        arguments = self.horde.pid, self.without_runner, self.horde.options.longest_stop
         self.node.make("kernel", _kill_orphans, arguments).start()
         # Start the router now, so that the node's stop waits for casts that ``terminate`` sends.
         router(self.node)

@@ -173,18 +173,15 @@ class KeyRequest:
             return ChildError(failure)
         if failure == CRASHED:
             return KeyCrashed()
-        if failure[0] != MAILBOX_FULL:
-            return self._start_error(failure[1])
-        refused = NotHandled(failure, self.called)
-        refused.final = True
-        return refused
-
-    def _start_error(self, reason: Any) -> StartError:
-        error = start_error(reason)
+        if failure[0] == MAILBOX_FULL:
+            refused = NotHandled(failure, self.called)
+            refused.final = True
+            return refused
+        error = start_error(failure[1])
         if not isinstance(error, AlreadyStarted):
             return error
         return StartError(
-            reason,
+            failure[1],
             f"{described(self.key[0], self.child)} did not start, because {error.pid!r} has its "
             "name; a server in a horde needs no name, so remove it or give each key its own: "
             "name=lambda key: ...",

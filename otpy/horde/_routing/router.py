@@ -219,9 +219,8 @@ class Router(InternalServer[RouterState]):
             state.hosts[route.key[0]] = route.asked
         match word, rest:
             case "found", [Pid() as pid, *_] if state.targets.is_barred(route.key[0], pid):
-                return machine.elsewhere(
-                    route, f"the node {pid.node} may use a different database", now
-                )
+                why = f"the node {pid.node} may use a different database"
+                return machine.elsewhere(route, why, now)
             case "found", [Pid() as pid, *servers]:
                 state.targets.learn(route.key[0], servers[0] if servers else [])
                 return machine.located(route, pid, now)

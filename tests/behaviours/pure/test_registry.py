@@ -85,14 +85,14 @@ def test_a_table_has_what_a_list_of_entries_would_have(unique: bool, steps: Any)
         for one in alive:
             mine = [row for row in dumb.rows if row[1] == one]
             assert shown(table.keys_of(one)) == shown(row[0] for row in mine)
-            assert table.has(one) == bool(mine)
+            assert (one in table.owned) == bool(mine)
         found = [row[1:] for row in dumb.rows if same(row[0], key) and row[1] in alive]
         assert table.lookup(key, alive) == found
     for pid in PIDS:
         while table.forget(pid, 1, []):
             pass
     assert (table.size(), list(table.rows(alive))) == (0, [])
-    assert not any(table.has(pid) for pid in PIDS)
+    assert not any(pid in table.owned for pid in PIDS)
 
 
 NUMBERS: list[Any] = [1, 1.0, True, Decimal(1), Fraction(1), complex(1)]

@@ -403,9 +403,9 @@ class Children(EntryIndex):
                 to = place(entry.spec, [*others, self.me])
             if to is not None and to != self.me:
                 found.append(key)
-                spare[to] = spare[to] - 1
-                load[to] = load[to] + 1
-                load[self.me] = load[self.me] - 1
+                spare[to] -= 1
+                load[to] += 1
+                load[self.me] -= 1
         return found
 
     def settled(self) -> list[Key]:
@@ -489,9 +489,8 @@ class Children(EntryIndex):
             return None
         if lost is not None:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
-                effects.append(
-                    HandOffDropped(key, f"{lost.node} ended before handing the state over")
-                )
+                why = f"{lost.node} ended before handing the state over"
+                effects.append(HandOffDropped(key, why))
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
             # The lost owner may have started the child. Treat the next start as a restart, which is
@@ -548,7 +547,6 @@ class Children(EntryIndex):
 
     def _assert(self, key: Key, entry: Entry, effects: list[Effect]) -> None:
         """Rewrite the entry of a local child, to override other nodes' concurrent writes."""
-        losers = self.losers(key)
         if entry.state in FINAL:
             return
         effects += self._dropped(key, self.inherited.get(key))
@@ -556,7 +554,7 @@ class Children(EntryIndex):
         if here is not None and entry.pid != here.pid:
             # The child was assigned to another node and back, while it kept running here.
             self._put(key, replace(here, epoch=entry.epoch))
-        elif losers:
+        elif self.losers(key):
             self._put(key, entry)
 
     def _dropped(self, key: Key, kept: int | None) -> list[Effect]:

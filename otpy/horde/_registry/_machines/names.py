@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, TypeGuard
 
-from otpy._crdt._machines.replicated_map import Key, ReplicatedMap, Version, latest
+from otpy._crdt._machines.replicated_map import Key, ReplicatedMap, latest
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
@@ -145,7 +145,8 @@ class Names:
         return True
 
     def _delete(self, key: Key, pid: Pid) -> None:
-        self.map.delete(key, [one for one in self.map.versions(key) if _pid_of(one) == pid])
+        records = [one for one in self.map.versions(key) if _is_record(one.value)]
+        self.map.delete(key, [one for one in records if one.value[0] == pid])
 
     def update(self, key: Key, pid: Pid, value: Any) -> bool:
         """Replace the value of a process's key; return whether the process has the key."""
@@ -185,17 +186,12 @@ class Names:
     def changed(self, keys: list[Key]) -> None:
         """Update the table for the ``keys`` that other nodes have changed in the map."""
         for key in dict.fromkeys(keys):
-            if is_tuple(key) and len(key) == 2:
-                self._meta_changed(key)
-            else:
+            if not (is_tuple(key) and len(key) == 2):
                 self._record_changed(key)
-
-    def _meta_changed(self, key: Key) -> None:
-        found = latest(self.map.versions(key))
-        if found is None:
-            self.meta.pop(key[1], None)
-        else:
-            self.meta[key[1]] = found
+            elif (found := latest(self.map.versions(key))) is not None:
+                self.meta[key[1]] = found
+            else:
+                self.meta.pop(key[1], None)
 
     def _record_changed(self, key: Key) -> None:
         old = self.records.get(key)
@@ -306,7 +302,3 @@ class Names:
 def _equal(one: Any, other: Any) -> bool:
     """Return whether two values are equal and of one type, so that 1 differs from True."""
     return type(one) is type(other) and bool(one == other)
-
-
-def _pid_of(version: Version) -> Pid | None:
-    return version.value[0] if _is_record(version.value) else None

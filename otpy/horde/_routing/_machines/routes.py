@@ -255,9 +255,8 @@ class Routes:
         route = self.routes.get(key)
         if route is None or not route.queued:
             return []
-        dropped = Dropped(
-            route, len(route.queued), "the server keeps failing, and is being deleted"
-        )
+        why = "the server keeps failing, and is being deleted"
+        dropped = Dropped(route, len(route.queued), why)
         route.queued.clear()
         return [dropped, *self._advance(route, now)]
 
