@@ -147,6 +147,7 @@ def watch(event, args):
 
 
 sys.__class__ = Sys
+del vars(sys)["platform"]  # or the interpreter would skip the property in code that runs often
 resource.getrusage = getrusage
 socket.socketpair = socketpair
 socket.socket.shutdown = shutdown
