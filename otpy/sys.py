@@ -58,7 +58,7 @@ see those lines, run ``journalctl`` without ``-p``.
 from collections.abc import Callable
 from typing import Any, Literal
 
-from otpy._behaviours._calls import end, system
+from otpy._behaviours._calls import system
 from otpy._behaviours._sys_protocol import is_debug_function, is_log, is_path, is_statistics
 from otpy._runtime.arguments import check_flag, check_function
 from otpy.process import Dest
@@ -67,22 +67,16 @@ from otpy.terms.texts import shown
 from otpy.terms.values import ByName, Seconds, in_seconds, is_tuple
 
 
-def _called(what: str, server: Dest, *args: Any) -> tuple[str, str, Any]:
-    """Return the call that errors show."""
-    return "sys", what, (server, *args)
-
-
-def _ask(server: Dest, what: str, timeout: float | None) -> Any:
-    return system(server, what, None, timeout, _called(what, server, timeout))
-
-
-def _ask_with(server: Dest, what: str, request: Any, timeout: float | None) -> Any:
-    return system(server, what, request, timeout, _called(what, server, request, timeout))
+def _ask(server: Dest, what: str, timeout: Seconds | None, *args: Any, sent: Any = None) -> Any:
+    """Send the request ``sent``, by default the only one of ``args``. Errors show ``args``."""
+    timeout = in_seconds(timeout)
+    request = args[0] if sent is None and args else sent
+    return system(server, what, request, timeout, ("sys", what, (server, *args, timeout)))
 
 
 def get_state(server: Dest, timeout: Seconds | None = 5.0) -> Any:
     """Return the state of a process, even if it is suspended."""
-    return _ask(server, "get_state", in_seconds(timeout))
+    return _ask(server, "get_state", timeout)
 
 
 def replace_state(
@@ -92,19 +86,18 @@ def replace_state(
 
     If ``change`` raises, the state stays and ``CallExit(("callback_failed", why))`` is raised.
     """
-    timeout = in_seconds(timeout)
     check_function("sys.replace_state", change)
-    return _ask_with(server, "replace_state", change, timeout)
+    return _ask(server, "replace_state", timeout, change)
 
 
 def suspend(server: Dest, timeout: Seconds | None = 5.0) -> None:
     """Let a process handle only system messages until ``resume``; others wait in order."""
-    _ask(server, "suspend", in_seconds(timeout))
+    _ask(server, "suspend", timeout)
 
 
 def resume(server: Dest, timeout: Seconds | None = 5.0) -> None:
     """Let a suspended process continue."""
-    _ask(server, "resume", in_seconds(timeout))
+    _ask(server, "resume", timeout)
 
 
 def get_status(server: Dest, timeout: Seconds | None = 5.0) -> dict[str, Any]:
@@ -113,7 +106,6 @@ def get_status(server: Dest, timeout: Seconds | None = 5.0) -> dict[str, Any]:
     The status is "running" or "suspended". State and log are as the class's ``format_status`` shows
     them.
     """
-    timeout = in_seconds(timeout)
     status: dict[str, Any] = _ask(server, "get_status", timeout)
     return status
 
@@ -123,10 +115,9 @@ def statistics(server: Dest, flag: bool | Literal["get"], timeout: Seconds | Non
 
     The counts are messages_in and messages_out (replies), without system messages.
     """
-    timeout = in_seconds(timeout)
     if not is_statistics(flag):
         raise BadArgument(f"statistics: {shown(flag)}; expected True, False or 'get'")
-    return _ask_with(server, "statistics", flag, timeout)
+    return _ask(server, "statistics", timeout, flag)
 
 
 def log(
@@ -138,19 +129,17 @@ def log(
     ``("out", reply, pid)``. As a message, a call is ``("$gen_call", pid, request)`` and a cast
     ``("$gen_cast", request)``.
     """
-    timeout = in_seconds(timeout)
     if not is_log(keep):
         raise BadArgument(
             f"log: {shown(keep)}; expected how many events to keep, True, False, 'get' or 'print'"
         )
-    return _ask_with(server, "log", keep, timeout)
+    return _ask(server, "log", timeout, keep)
 
 
 def trace(server: Dest, flag: bool, timeout: Seconds | None = 5.0) -> None:
     """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
-    timeout = in_seconds(timeout)
     check_flag("trace", flag)
-    _ask_with(server, "trace", flag, timeout)
+    _ask(server, "trace", timeout, flag)
 
 
 def log_to_file(server: Dest, path: str | Literal[False], timeout: Seconds | None = 5.0) -> None:
@@ -158,10 +147,9 @@ def log_to_file(server: Dest, path: str | Literal[False], timeout: Seconds | Non
 
     Raises ``CallExit(("open_file", why))`` if it cannot be written.
     """
-    timeout = in_seconds(timeout)
     if not is_path(path):
         raise BadArgument(f"log_to_file: {shown(path)}; expected the name of a file, or False")
-    _ask_with(server, "log_to_file", path, timeout)
+    _ask(server, "log_to_file", timeout, path)
 
 
 def install(server: Dest, function: ByName[Any], timeout: Seconds | None = 5.0) -> None:
@@ -171,23 +159,22 @@ def install(server: Dest, function: ByName[Any], timeout: Seconds | None = 5.0) 
     "done" to be removed. If it raises, the server logs the error and removes the function. Without
     an id, the function itself is the id. If the id is installed already, nothing changes.
     """
-    timeout = in_seconds(timeout)
     parts: tuple[Any, ...] = function if is_tuple(function) else ()
     if len(parts) == 2:
         parts = (parts[0], *parts)
     if not is_debug_function(parts):
         raise BadArgument(f"install: {shown(function)}; expected (fn, state) or (id, fn, state)")
-    system(server, "install", parts, timeout, _called("install", server, function, timeout))
+    _ask(server, "install", timeout, function, sent=parts)
 
 
 def remove(server: Dest, function: ByName[Any], timeout: Seconds | None = 5.0) -> None:
     """Remove a debug function, given itself or its id; it is no error if it is not installed."""
-    _ask_with(server, "remove", function, in_seconds(timeout))
+    _ask(server, "remove", timeout, function)
 
 
 def no_debug(server: Dest, timeout: Seconds | None = 5.0) -> None:
     """End trace, log, log file, statistics and debug functions."""
-    _ask(server, "no_debug", in_seconds(timeout))
+    _ask(server, "no_debug", timeout)
 
 
 def change_code(
@@ -202,18 +189,15 @@ def change_code(
     class and state then stay. If the server is not suspended, the reason is
     ("unknown_system_msg", ("change_code", ...)).
     """
-    timeout = in_seconds(timeout)
     if not isinstance(module, type):
         raise BadArgument(f"change_code: {shown(module)}; expected the class that takes over")
     request = (module, old_vsn, extra)
-    called = _called("change_code", server, *request, timeout)
-    system(server, "change_code", request, timeout, called)
+    _ask(server, "change_code", timeout, *request, sent=request)
 
 
 def terminate(server: Dest, reason: Any, timeout: Seconds | None = None) -> None:
     """Stop a process with ``reason``."""
-    timeout = in_seconds(timeout)
-    end(server, reason, timeout, _called("terminate", server, reason, timeout))
+    _ask(server, "terminate", timeout, reason)
 
 
 __all__ = [

@@ -1,26 +1,86 @@
-"""The steps of a call that ``gen_server``, ``aio`` and ``sys`` share."""
+"""The steps of a call that ``gen_server``, ``aio`` and ``sys`` share, and its errors."""
 
+from math import inf
 from typing import Any, cast
 
 from otpy._behaviours._call_cycles import cycle_hint
 from otpy._behaviours._causes import taken_cause
 from otpy._behaviours._singleton.handover import note_timeout
-from otpy._behaviours._slow_calls import timeout_hint
 from otpy._runtime._current import current_for_blocking
 from otpy._runtime._ending.deadline import note_stop_request
 from otpy._runtime._ending.starters import note_missing_server
 from otpy._runtime._mistakes import name_hint
 from otpy._runtime._replies import REPLY_TIMED_OUT, exchange, forget_call, give_up
 from otpy._runtime._watch.debugger import postponed
+from otpy._runtime._watch.frames import frames_now, user_places
+from otpy._runtime._watch.interrupt import callback_of
 from otpy._runtime.arguments import check_timeout
+from otpy._runtime.mailbox import queue_length
 from otpy._runtime.names import where
 from otpy._runtime.process_state import Process
+from otpy._runtime.reports import class_of
 from otpy.process import Dest
 from otpy.terms.errors import CallExit, CallTimeout, NotHandled, maybe_handled, with_request
 from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
 from otpy.terms.reasons import NOPROC, is_word, same_reason
+
+# The minimum number of seconds between two reads of a server's stack. Reading a stack gets slower
+# as the number of threads grows.
+STACK_INTERVAL = 0.1
+ADVICE = "If it needs longer, pass a larger timeout= to the call"
+
+
+class StackReads:
+    """The time at which the node last read a server's stack for a timeout hint.
+
+    The reads are rate-limited, because thousands of calls may time out together.
+    """
+
+    latest = -inf
+
+
+def _timeout_hint(me: Process, dest: Pid | At, tag: int) -> str:
+    """Return the hint to append to the error message when a call to ``dest`` has timed out."""
+    node = me.node
+    if not node.is_here(dest):
+        return f": the server on {dest.node} has not replied; otpy inspect shows why. {ADVICE}"
+    server = node.procs.get(dest) if isinstance(dest, Pid) else None
+    if server is None or server.server is None:
+        return f": the process has not replied. {ADVICE}"
+    # Only a horde's server that saves its state has the attribute ``save_failure``.
+    if failure := getattr(server.server, "save_failure", None):
+        return f": the server waits for a save, which keeps failing: {failure}"
+    waiting = queue_length(server)
+    mailbox = f", and its mailbox has {waiting} message{'s' * (waiting > 1)}" if waiting else ""
+    return f": the server {_activity(server, me.pid, tag)}{mailbox}. {ADVICE}"
+
+
+def _activity(server: Process, caller: Pid, tag: int) -> str:
+    if server.held:
+        return "holds its messages back, as while it is suspended or waits for a save"
+    if not server.is_busy:
+        return "is idle, but has put off its reply" if not server.mailbox else "has had no turn"
+    from_ = server.handling
+    is_own = from_ is not None and (from_.pid, from_.tag) == (caller, tag)
+    request = "this request" if is_own else "an earlier message"
+    return f"is still busy with {request}{_place(server)}"
+
+
+def _place(server: Process) -> str:
+    """Return the callback and the line that a server runs, if they are known."""
+    reads, now = server.node.own(StackReads), server.node.clock.now()
+    if now - reads.latest < STACK_INTERVAL:
+        return ""
+    reads.latest = now
+    frames, kind = frames_now(server), class_of(server)
+    callback = callback_of(frames, kind if isinstance(kind, type) else None, None)
+    if callback is None:
+        return ""
+    line = "".join(f" ({place})" for place in user_places(frames)[-1:])
+    return f" in {class_name(kind)}.{callback}{line}"
 
 
 class Expiry:
@@ -43,7 +103,7 @@ class Expiry:
         """Emit ``call_timed_out``; return the error for the caller."""
         note_timeout(me, self._dest, server, request, timeout)
         error = CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
-        error._hint = self._cycle or timeout_hint(me, self._dest, tag)
+        error._hint = self._cycle or _timeout_hint(me, self._dest, tag)
         return error
 
 
@@ -90,7 +150,6 @@ def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> 
 
 
 def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
-    """Return the error for a call whose request was not sent."""
     why = Unhandled(reason, final=reason != NOPROC) if wait else reason
     error = cast("CallExit", call_exit(why, server, request, timeout))
     if reason == "calling_self":
@@ -125,16 +184,6 @@ def system(
     server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
 ) -> Any:
     """Send a request of the ``sys`` protocol, otherwise like ``call``. Errors show ``called``."""
-    ok, value = _ask_system(server, kind, request, timeout, called)
-    if ok:
-        return value
-    raise CallExit(value, called)
-
-
-def _ask_system(
-    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
-) -> tuple[bool, Any]:
-    """Do what ``system`` does; return True and the answer, or False and why there is none."""
     me = current_for_blocking(f"{called[0]}.{called[1]}")
     if timeout is not None:  # a stop usually has none, and is a hot path
         check_timeout(timeout)
@@ -144,16 +193,12 @@ def _ask_system(
         raise with_request(nobody, called) from None
     if pid == me.pid:
         raise CallExit("calling_self", called)
-    if kind == "terminate" and isinstance(pid, Pid):
+    is_stop = kind == "terminate"  # its answer is the exit reason of the process
+    if is_stop and isinstance(pid, Pid):
         note_stop_request(me.node.procs.get(pid), timeout)
     _, ok, value = exchange(me, pid, kind, request, timeout)
     if value is REPLY_TIMED_OUT:
         raise CallTimeout("timeout", called)
-    return ok, value
-
-
-def end(server: Dest, reason: Any, timeout: float | None, called: tuple[str, str, Any]) -> None:
-    """Stop a process of any behaviour. Errors show ``called``."""
-    ok, why = _ask_system(server, "terminate", reason, timeout, called)
-    if not ok and (not same_reason(why, reason) or is_word(reason, NOPROC)):
-        raise CallExit(why, called)
+    if ok or (is_stop and same_reason(value, request) and not is_word(request, NOPROC)):
+        return value
+    raise CallExit(value, called)

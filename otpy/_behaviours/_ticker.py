@@ -74,13 +74,6 @@ def checked_interval(cls: type, every: Any) -> float:
     return float(seconds)
 
 
-def missing_interval(cls: type) -> str:
-    return (
-        f"handle_tick of {cls.__name__} is never called, because the class has no interval; write "
-        f"class {cls.__name__}(..., every=60) for a tick each minute, or every=None for no ticks"
-    )
-
-
 def missing_tick(cls: type) -> str:
     return f"{cls.__qualname__} has every=, but no handle_tick(self, state)"
 

@@ -238,7 +238,7 @@ async def call_statem(
     try:
         return await call(server, request, timeout, wait, node=node)
     except CallExit as ended:
-        raise with_request(ended, gen_statem._called("call", server, request, timeout)) from None
+        raise with_request(ended, ("gen_statem", "call", (server, request, timeout))) from None
 
 
 @overload

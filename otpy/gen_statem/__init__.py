@@ -70,13 +70,13 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, ClassVar, Generic, Literal, NoReturn, TypeVar, Unpack, get_args, overload
 
 from otpy import gen_server
-from otpy._behaviours import _calls
 from otpy._behaviours._callback_module import (
     CallbackModule,
     ClassOptions,
     CodeChangeRefused,
     successor,
 )
+from otpy._behaviours._calls import system
 from otpy._behaviours._rebinding import judged
 from otpy._behaviours._requests import Untyped, check_response, send_request, waits_as
 from otpy._behaviours._start import check_not_async, entered, start_and_wait
@@ -251,7 +251,6 @@ class GenStatem(CallbackModule, Generic[S, D]):
         return Ok(state, data)
 
     def _otpy_succeeded_by(self, module: type[Any]) -> "GenStatem[Any, Any]":
-        """Return an object of the class that takes over. Raises ``CodeChangeRefused``."""
         new: GenStatem[Any, Any] = successor(self, module, GenStatem)
         if new.callback_mode is None:
             why = f"class {module.__qualname__} has no callback_mode"
@@ -261,7 +260,6 @@ class GenStatem(CallbackModule, Generic[S, D]):
     def _otpy_changed_to(
         self, module: type[Any], old_vsn: Any, state: tuple[S, D], extra: Any
     ) -> "tuple[GenStatem[Any, Any], tuple[Any, Any]]":
-        """Return the new callbacks and ``(state, data)`` for ``sys.change_code``."""
         new = self._otpy_succeeded_by(module)
         result: Any = new.code_change(old_vsn, *state, extra)
         accepted: Any = result
@@ -272,7 +270,6 @@ class GenStatem(CallbackModule, Generic[S, D]):
         raise CodeChangeRefused(("bad_return_value", result))
 
     def _otpy_state_function(self, state: Any) -> StateFunction:
-        """Return the method of a state; raise ``BadArgument`` if there is none."""
         found = getattr(self, state, None) if isinstance(state, str) else None
         if found is None or not _may_be_state(state):
             raise BadArgument(
@@ -350,11 +347,10 @@ def _start(
     max_queue: int | None,
     overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
-    timeout = in_seconds(timeout)
     me = current_for_blocking(f"gen_statem.{how}")
     _check_module(module)
     limit = limit_options(max_queue, overflow, module._otpy_limit)
-    return start_and_wait(me, how, StatemLoop, module, arg, name, timeout, limit)
+    return start_and_wait(me, how, StatemLoop, module, arg, name, in_seconds(timeout), limit)
 
 
 def enter_loop[S, D](
@@ -375,7 +371,6 @@ def enter_loop[S, D](
 
 
 def _check_module(module: object) -> None:
-    """Raise ``BadArgument`` unless ``module`` is a GenStatem class with a callback mode."""
     given: Any = module
     if not (isinstance(module, type) and issubclass(module, GenStatem)):
         raise BadArgument(f"{shown(module)} is not a GenStatem class")
@@ -409,12 +404,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = None, wait: bool 
     try:
         return gen_server.call(server, request, timeout, wait)
     except CallExit as ended:
-        raise with_request(ended, _called("call", server, request, timeout)) from None
-
-
-def _called(function: str, *args: Any) -> tuple[str, str, tuple[Any, ...]]:
-    """Return the description of a call that its ``CallExit`` carries."""
-    return ("gen_statem", function, args)
+        raise with_request(ended, ("gen_statem", "call", (server, request, timeout))) from None
 
 
 def reply(answer: From | Reply | Sequence[Reply], value: Any = None) -> None:
@@ -437,7 +427,7 @@ def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> 
     Raises as ``gen_server.stop``.
     """
     timeout = in_seconds(timeout)
-    _calls.end(server, reason, timeout, _called("stop", server, reason, timeout))
+    system(server, "terminate", reason, timeout, ("gen_statem", "stop", (server, reason, timeout)))
 
 
 __all__ = [

@@ -131,12 +131,6 @@ class StatemLoop(BehaviourLoop):
         reason = ("bad_return_from_init", self.unless_hidden(result))
         self.quit(reason, reason)
 
-    def _without_data(self, reason: Any) -> Any:
-        """Return an exit reason, without an invalid result if that may hold hidden data."""
-        if is_bad_result(reason):
-            return (reason[0], self.unless_hidden(reason[1]))
-        return reason
-
     def enter(self, ok: types.Ok[Any, Any]) -> Any:
         accepts = partial(_accepts, self.is_async)  # a method would form a cycle with the engine
         self.engine = Statem(ok.state, ok.data, type_of(self.module), accepts)
@@ -151,7 +145,6 @@ class StatemLoop(BehaviourLoop):
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         engine = self.engine
-        assert engine is not None or kind is System or kind is Exit
         if kind is Call or kind is TracedCall:
             self.proc.defer_call(item.from_)
             event = Event(types.Call(item.from_), item.request)
@@ -159,8 +152,7 @@ class StatemLoop(BehaviourLoop):
             event = Event(CAST, item.request)
         elif kind is TimeIsUp:
             self.timers.pop(item.number, None)
-            fired = engine.fired(item.type, item.number) if engine is not None else None
-            if fired is None:
+            if engine is None or (fired := engine.fired(item.type, item.number)) is None:
                 return None
             event = fired
         elif kind is System:
@@ -252,7 +244,10 @@ class StatemLoop(BehaviourLoop):
                     self.proc.node.timers.cancel(ref, self._now())
             elif isinstance(effect, Terminate):
                 assert self.engine is not None
-                self.stop(self._without_data(effect.reason), self.engine.current)
+                reason = effect.reason
+                if is_bad_result(reason):  # the result may hold hidden data
+                    reason = (reason[0], self.unless_hidden(reason[1]))
+                self.stop(reason, self.engine.current)
             else:
                 assert_never(effect)
         return None

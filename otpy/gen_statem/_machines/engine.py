@@ -186,7 +186,7 @@ class Statem:
         """Start after ``init`` succeeded with these actions."""
         self.current = Event(Internal(), "init_state")
         self._begin()
-        return self._take(KeepStateAndData(actions), now, entering=True, starting=True)
+        return self._take(KeepStateAndData(actions), now, starting=True)
 
     def event(self, event: Event) -> list[Effect]:
         self.current = event
@@ -202,10 +202,9 @@ class Statem:
         return Event(type_, timer.content)
 
     def returned(self, result: Any, now: float) -> list[Effect]:
-        return self._take(result, now, entering=False, starting=False)
+        return self._take(result, now, starting=False)
 
     def timeouts(self) -> list[tuple[TimeoutType, Any]]:
-        """Return the timeouts that are set, with their contents."""
         return [(type_, timer.content) for type_, timer in self.timers.items()]
 
     def replace(self, state: Any, data: Any) -> None:
@@ -225,13 +224,13 @@ class Statem:
         self._inserted = []
         self._set = {}
 
-    def _take(self, result: Any, now: float, *, entering: bool, starting: bool) -> list[Effect]:
+    def _take(self, result: Any, now: float, *, starting: bool) -> list[Effect]:
         effects: list[Effect] = []
         try:
             if isinstance(result, ENDS):
                 self._stop(result, effects)
                 return effects
-            enters = self._change(result) or entering
+            enters = self._change(result) or starting
             for action in _listed(result.actions):
                 self._act(action, effects)
         except Bad as bad:
@@ -253,15 +252,13 @@ class Statem:
             raise Bad("bad_return_from_state_function", result)
         enters = isinstance(result, REPEATS)
         if isinstance(result, NextState):
-            state: Any = going.state
-            enters = not same(state, self.next_state)
+            enters = not same(going.state, self.next_state)
             if enters and self._entering:
                 raise Bad("bad_state_enter_return_from_state_function", result)
-            self.next_state = state
-        if not isinstance(result, (KeepStateAndData, RepeatStateAndData)):
-            changed: Any = going.data
-            if changed is not UNSET:
-                self.next_data = changed
+            self.next_state = going.state
+        has_data = not isinstance(result, (KeepStateAndData, RepeatStateAndData))
+        if has_data and going.data is not UNSET:
+            self.next_data = going.data
         return enters
 
     def _stop(self, result: Any, effects: list[Effect]) -> None:
@@ -283,7 +280,7 @@ class Statem:
             self._note(action)
         elif _is_reply(action):
             effects.append(Answer(action))
-        elif isinstance(action, Postpone) and _is_bool(action.on):
+        elif isinstance(action, Postpone) and isinstance(action.on, bool):
             if action.on and self._entering:
                 raise Bad("bad_state_enter_action_from_state_function", action)
             self._postpone = action.on
@@ -295,7 +292,7 @@ class Statem:
             self._inserted.append(Event(action.type, action.content))
         elif isinstance(action, MODULES):
             self._use(action)
-        elif not (isinstance(action, Hibernate) and _is_bool(action.on)):
+        elif not (isinstance(action, Hibernate) and isinstance(action.on, bool)):
             raise Bad("bad_action_from_state_function", action)
 
     def _use(self, action: Any) -> None:
@@ -390,12 +387,8 @@ def _is_reply(action: Any) -> bool:
     return isinstance(action, Reply) and isinstance(action.from_, From)
 
 
-def _is_bool(value: object) -> bool:
-    return isinstance(value, bool)
-
-
 def _is_time(action: SetStateTimeout | SetEventTimeout | SetTimeout) -> bool:
-    if not _is_bool(action.abs):
+    if not isinstance(action.abs, bool):
         return False
     return action.seconds is None or (is_instant if action.abs else is_seconds)(action.seconds)
 
