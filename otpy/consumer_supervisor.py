@@ -60,7 +60,7 @@ from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import is_shutdown
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple
+from otpy.terms.values import Seconds, is_tuple
 
 count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
 stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
@@ -94,8 +94,7 @@ def init(
 
     A "transient" child that crashes is started again with its event.
     """
-    max_seconds = in_seconds(max_seconds)
-    check_flags(strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds)
+    flags = check_flags(strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds)
     spec = child_spec(child)
     check_not_elected(spec, "it starts for each event; give the option to its supervisor")
     if isinstance(child, type):
@@ -111,7 +110,7 @@ def init(
             "max_deliveries: a ConsumerSupervisor repeats no events; to retry an event, give its "
             "child restart='transient'"
         )
-    return Flags(spec, found, max_restarts, max_seconds)
+    return Flags(spec, found, max_restarts, flags.max_seconds)
 
 
 class ConsumerSupervisor(SupervisorClass, kernel=True):
@@ -296,8 +295,7 @@ def start_link(module: type[ConsumerSupervisor], arg: Any, *, name: Any = None) 
     children. Raises ``BadFlags``, ``AlreadyStarted`` or ``StartError``.
     """
     current_for_blocking("consumer_supervisor.start_link")
-    given: object = module
-    if not (isinstance(given, type) and issubclass(given, ConsumerSupervisor)):
+    if not (isinstance(module, type) and issubclass(module, ConsumerSupervisor)):
         raise BadFlags(
             ("not_a_consumer_supervisor", module), f"{shown(module)} is no ConsumerSupervisor class"
         )

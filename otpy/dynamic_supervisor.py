@@ -382,7 +382,6 @@ def start_child(supervisor: Dest, child: Any) -> Any:
 
 
 def _check_pid(pid: Any) -> Pid:
-    """Return ``pid``; raise ``BadArgument`` if it is no pid, for example the id of a child."""
     if not isinstance(pid, Pid):
         raise BadArgument(f"terminate_child({shown(pid)}): expected the Pid of a child")
     return pid

@@ -151,7 +151,7 @@ def init(
     if isinstance(children, (str, bytes, Mapping)) or not isinstance(children, Iterable):
         raise BadArgument(f"children={shown(children)}; expected a list of children")
     specs = tuple(child_spec(child) for child in children)
-    seen: dict[Any, None] = {}
+    seen: set[Any] = set()
     for spec in specs:
         if keyed(spec).id in seen:
             raise BadChildSpec(
@@ -159,16 +159,14 @@ def init(
                 f"two children have the id {shown(spec.id)}; use supervisor.child_spec(child, "
                 "id=...)",
             )
-        seen[spec.id] = None
-        if spec.significant:
-            _check_significant(spec, auto_shutdown)
+        seen.add(spec.id)
+        _check_significant(spec, auto_shutdown)
     return Flags(specs, strategy, max_restarts, max_seconds, auto_shutdown)
 
 
 def _check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
-    """Raise ``BadChildSpec`` if a significant child does not go with the other options."""
     never = auto_shutdown == "never"
-    if never or spec.restart == "permanent":
+    if spec.significant and (never or spec.restart == "permanent"):
         other = ("auto_shutdown", "never") if never else ("restart", "permanent")
         raise BadChildSpec(
             ("bad_combination", [other, ("significant", True)]),
@@ -338,11 +336,15 @@ class Driver(SupervisorServer[Restarts]):
                 child = safe_get(state.children, child_id)
                 if child is None:
                     return Reply((False, "not_found"))
-                paused = child.paused_until is not None
-                answer = _ADMIN[what](child, state)
-                if paused and child.paused_until is None:  # its siblings wait no longer
-                    self._perform(state.resume(child), state, child, None)
-                return Reply(answer)
+                if what == "terminate_child":
+                    self._terminate_child(child, state)
+                elif child.pid is not None or child.restarting:
+                    return Reply((False, "running" if child.pid is not None else "restarting"))
+                elif what == "restart_child":
+                    return Reply(_restart_child(child, state))
+                else:
+                    del state.children[child.key]
+                return Reply((True, None))
             case ("get_childspec", child_id):
                 child = safe_get(state.children, child_id)
                 return Reply((True, child.spec) if child else (False, "not_found"))
@@ -351,11 +353,20 @@ class Driver(SupervisorServer[Restarts]):
             case _:
                 return super().handle_call(request, from_, state)
 
+    def _terminate_child(self, child: Child, state: Restarts) -> None:
+        was_paused = child.paused_until is not None
+        dropped: DroppedCasts = []
+        _stop(child, dropped)
+        report_stopped(dropped)
+        state.stopped(child)
+        forget_failures(child)
+        if was_paused:  # its siblings wait no longer
+            self._perform(state.resume(child), state, child, None)
+
     def _start_child(self, spec: Any, state: Restarts) -> tuple[bool, Any]:
         try:
             spec = check(keyed(spec))  # any process may have sent it
-            if spec.significant:
-                _check_significant(spec, state.auto_shutdown)
+            _check_significant(spec, state.auto_shutdown)
         except BadChildSpec as bad:
             return False, ("bad_spec", bad.reason, str(bad))
         try:
@@ -418,11 +429,10 @@ def _stop_all(state: Restarts, dropped: DroppedCasts) -> None:
 
 def _stop(child: Child, dropped: DroppedCasts) -> None:
     """Stop a child as its specification says; return when it has ended. OTP's ``shutdown/1``."""
-    pid, timeout = child.pid, child.spec.shutdown_timeout
-    if pid is None:
+    if (pid := child.pid) is None:
         return
     ref = process.monitor(pid)
-    expected = KILLED if timeout == 0.0 else SHUTDOWN
+    expected = KILLED if child.spec.shutdown_timeout == 0.0 else SHUTDOWN
     down = _shut_down(child, ref)
     if down is None:
         process.demonitor(ref, flush=True)
@@ -468,39 +478,12 @@ def _is_alive(pid: Pid) -> bool:
     return not current().node.is_here(pid) or process.alive(pid)
 
 
-def _terminate_child(child: Child, state: Restarts) -> tuple[bool, Any]:
-    dropped: DroppedCasts = []
-    _stop(child, dropped)
-    report_stopped(dropped)
-    state.stopped(child)
-    forget_failures(child)
-    return True, None
-
-
 def _restart_child(child: Child, state: Restarts) -> tuple[bool, Any]:
-    if child.pid is not None:
-        return False, "running"
-    if child.restarting:
-        return False, "restarting"
     ok, value = _start(child)
     if not ok:
         return False, ("start", value)
     _began(child, value[0], state)
     return True, value
-
-
-def _delete_child(child: Child, state: Restarts) -> tuple[bool, Any]:
-    if child.pid is not None or child.restarting:
-        return False, "running" if child.pid is not None else "restarting"
-    del state.children[child.key]
-    return True, None
-
-
-_ADMIN = {
-    "terminate_child": _terminate_child,
-    "restart_child": _restart_child,
-    "delete_child": _delete_child,
-}
 
 
 # The public functions.
@@ -550,13 +533,12 @@ def start_link(
     ``aio.supervisor.start_link``, because every function of this module that calls a supervisor
     raises ``WouldBlockLoop`` there.
     """
-    max_seconds = in_seconds(max_seconds)
     current_for_blocking("supervisor.start_link")
     check_flag("green", green)
     flags: FlagOptions = {
         "strategy": strategy,
         "max_restarts": max_restarts,
-        "max_seconds": max_seconds,
+        "max_seconds": in_seconds(max_seconds),
         "auto_shutdown": auto_shutdown,
     }
     if isinstance(children, type):

@@ -10,14 +10,13 @@ The names and guarantees are those of Elixir's ``Task.Supervisor``.
 
 from collections.abc import Callable, Coroutine, Iterable
 from contextvars import copy_context
-from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Literal, TypedDict, Unpack, overload
 
 from otpy import dynamic_supervisor, gen_server, task
-from otpy._behaviours import isolation
 from otpy._behaviours._machines.supervision import Restart
 from otpy._behaviours._supervision.children import ChildInfo
 from otpy._behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
-from otpy._behaviours.isolation import marked
+from otpy._behaviours.isolation import IsolatedFunction, functions, marked
 from otpy._runtime._current import current, current_for_blocking
 from otpy._runtime.arguments import check_flag, check_function, options_of
 from otpy._runtime.process_state import Process
@@ -40,11 +39,9 @@ from otpy.terms.values import (
     Iterated,
     Seconds,
     all_in_seconds,
-    in_seconds,
     is_list,
 )
 
-A = TypeVar("A")
 Name = str | type | Global | Via | None
 Shutdown = Seconds | Literal["brutal_kill", "infinity"]
 SHUTDOWN_TIMEOUT = 5.0  # seconds that a task has to end with its supervisor, unless given
@@ -130,8 +127,8 @@ def _start_call(
     given: tuple[Any, ...] = (origin.starter, owner, origin.callers, fn, args, green)
     if (context := copy_context()) and _is_local(supervisor):  # a context cannot be sent
         given += (context,)
-    if isinstance(fn, isolation.IsolatedFunction):
-        isolation.functions().check(fn.fn, args)  # here, because the supervisor will pack them
+    if isinstance(fn, IsolatedFunction):
+        functions().check(fn.fn, args)  # here, because the supervisor will pack them
     return _task.start_child, given
 
 
@@ -315,7 +312,6 @@ def async_stream[A, T](
     ``shutdown`` is as in ``task_supervisor.async_``. The iterator raises
     ``ChildError("max_children")`` if the supervisor has no room for a further task.
     """
-    shutdown = in_seconds(shutdown)
     return _stream("async_stream", supervisor, enumerable, fn, args, True, shutdown, options)
 
 
@@ -333,7 +329,6 @@ def async_stream_nolink[A, T](
     A task that fails does not end the caller, which gets ``Exited(reason)`` as that task's result.
     If the caller ends, its tasks go on.
     """
-    shutdown = in_seconds(shutdown)
     return _stream(
         "async_stream_nolink", supervisor, enumerable, fn, args, False, shutdown, options
     )

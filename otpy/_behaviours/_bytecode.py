@@ -109,7 +109,6 @@ class Flow:
                     self._arrive(handler.target, stack, self._variables[offset])
 
     def returns(self) -> dict[int, Value]:
-        """Return the value of each ``return``."""
         return {
             offset: stack[-1]
             for offset, stack in self.stacks.items()
@@ -117,7 +116,6 @@ class Flow:
         }
 
     def assignments(self, variable: str) -> dict[int, Value]:
-        """Return the value of each assignment to a variable."""
         return {
             offset: stack[-1 - stored.index(variable)]
             for offset, stack in self.stacks.items()
@@ -125,12 +123,9 @@ class Flow:
         }
 
     def call_at(self, offset: int) -> tuple[Value, list[Value]]:
-        """Return what an instruction calls, and the arguments."""
-        callee, other, *arguments = self.stacks[offset][self._depth_after(offset) - 1 :]
+        depth_after = len(self.stacks[self.following[offset]])
+        callee, other, *arguments = self.stacks[offset][depth_after - 1 :]
         return callee | other, arguments
-
-    def _depth_after(self, offset: int) -> int:
-        return len(self.stacks[self.following[offset]])
 
     def reachable(self, start: int, avoiding: Collection[int] = ()) -> set[int]:
         """Return the instructions that can run from ``start`` on, without passing certain ones."""

@@ -54,9 +54,6 @@ class Snapshots:
         age = min(MAX_AGE, (timeout or 0.0) / 2)
         return [one for one in self.latest.copy() if now - one.at <= age]
 
-    def is_one_due(self, now: float, timeout: float | None) -> bool:
-        return now >= self.paused_until and not self.recent(now, timeout)
-
     def take(self, node: Node) -> None:
         waiters = _waits(node)
         examined = len(node.procs) + sum(map(queue_length, waiters))
@@ -74,7 +71,8 @@ def cycle_hint(me: Process, dest: Pid | At, timeout: float | None) -> str:
     if not isinstance(dest, Pid) or not node.is_here(dest):
         return ""
     server, snapshots, now = node.procs.get(dest), node.own(Snapshots), node.clock.now()
-    if server is not None and _is_waiting(server) and snapshots.is_one_due(now, timeout):
+    is_due = now >= snapshots.paused_until and not snapshots.recent(now, timeout)
+    if is_due and server is not None and _is_waiting(server):
         snapshots.take(node)
     for snapshot in snapshots.recent(now, timeout):
         if snapshot.waits_for.get(me.pid) == dest:

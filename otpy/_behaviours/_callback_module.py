@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Literal, Unpack, get_args
 
 from otpy._behaviours._coroutines import wraps_coroutine_function
-from otpy._behaviours._definitions import check_start, checked_callbacks, misspelling
+from otpy._behaviours._definitions import check_callbacks, check_start, misspelling
 from otpy._behaviours._methods import Methods, methods_of
 from otpy._behaviours._rebinding import Doubt, judged
 from otpy._behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
@@ -97,7 +97,6 @@ def _check_name(cls: "type[ChildClass]", name: object) -> None:
 
 
 def checked_stall_limit(cls: type, limit: Any) -> float:
-    """Return the class option ``stall_limit`` in seconds. Raises ``BadArgument``."""
     seconds = in_seconds(limit)
     if not is_seconds(seconds) or seconds == 0:
         raise BadArgument(
@@ -306,7 +305,7 @@ class CallbackModule(ChildClass):
         callbacks.append(getattr(cls, "handle_alarm", None))
         if cls._otpy_kind == "green" and any(map(wraps_coroutine_function, callbacks)):
             cls._otpy_kind = "thread"  # the event loop cannot act for a green process
-        cls._otpy_doubts, cls._otpy_judged, cls._otpy_keeps_first_state = checked_callbacks(cls)
+        check_callbacks(cls)
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:

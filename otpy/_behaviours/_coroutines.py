@@ -21,7 +21,7 @@ from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.plain import class_name
 
-MAX_DECORATORS = 20
+MAX_DECORATORS = 20  # decorators to unwrap at most, because ``__wrapped__`` may form a cycle
 UNLINK_TIME = 1.0  # seconds for a task that has sent its result to end, and so to drop its link
 POLL_INTERVAL = 0.001  # seconds
 

@@ -5,8 +5,8 @@ lacks something may be a good base class, so it is refused when it starts.
 """
 
 from collections.abc import Iterator
-from types import CodeType, FunctionType
-from typing import Any, NamedTuple
+from types import FunctionType
+from typing import Any
 
 from otpy._behaviours._bytecode import (
     IS_KNOWN_PYTHON,
@@ -19,6 +19,7 @@ from otpy._behaviours._bytecode import (
     looked_up,
     names_of,
 )
+from otpy._behaviours._coroutines import MAX_DECORATORS
 from otpy._behaviours._methods import GENERATOR, OK, POP_TOP
 from otpy._behaviours._outcomes import Outcome, Outcomes, is_of_otpy
 from otpy._behaviours._rebinding import Doubt, Slot
@@ -26,7 +27,6 @@ from otpy._behaviours.results import Ok
 from otpy.terms.errors import BadArgument
 from otpy.terms.values import UNSET, type_of
 
-MAX_DECORATORS = 20  # decorators to unwrap at most, because ``__wrapped__`` may form a cycle
 YIELDS = 0x20 | 0x200  # the flags of a generator's code, and of an async generator's
 AWAITABLE = 0x100  # the flag that ``types.coroutine`` gives a generator
 STATE_FIRST = ("self", "state")  # the parameters of a request method, and of ``handle_alarm``
@@ -35,18 +35,10 @@ RESULTS = ("Reply", "NoReply", "Stop", "Emit", "NextState", "KeepState", "Repeat
 STATE_FUNCTION = ("self", "event_type", "content", "data")
 
 
-class Checked(NamedTuple):
-    """The attributes of ``CallbackModule`` that ``checked_callbacks`` finds."""
-
-    doubts: dict[str, list[Doubt]]
-    judged: tuple[str, ...]
-    keeps_first_state: bool
-
-
-def checked_callbacks(cls: Any) -> Checked:
-    """Raise ``BadArgument`` for a wrong callback. Return those that cannot be judged yet."""
+def check_callbacks(cls: Any) -> None:
+    """Raise ``BadArgument`` for a wrong callback. Note on the class what cannot be judged yet."""
     if is_of_otpy(cls):
-        return Checked({}, (), False)
+        return
     own = [base for base in cls.__mro__ if is_of_otpy(base)]
     doubts: dict[str, list[Doubt]] = {}
     judged: list[str] = []
@@ -75,10 +67,11 @@ def checked_callbacks(cls: Any) -> Checked:
             doubts[name] = found
             if expected and not is_request:
                 judged.append(name)
-    keeps_first_state = bool(doubts) and not any(
+    cls._otpy_doubts = doubts
+    cls._otpy_judged = tuple(judged)
+    cls._otpy_keeps_first_state = bool(doubts) and not any(
         Outcome.REPLACES in Outcomes(one, "state").all() for one in functions
     )
-    return Checked(doubts, tuple(judged), keeps_first_state)
 
 
 def _positional(function: object) -> tuple[str, ...]:
@@ -206,7 +199,6 @@ def _doubts(
 
 
 def check_start(cls: Any) -> None:
-    """Raise ``BadArgument`` for a class that cannot work on its own."""
     if flaw := getattr(cls, "_otpy_flaw", None):
         raise BadArgument(flaw)
 
@@ -223,7 +215,6 @@ def misspelling(cls: type) -> str | None:
 
 
 def _own_attributes(cls: type) -> list[tuple[str, Any]]:
-    """Return the attributes that a class has from the user's code."""
     return [x for base in cls.__mro__[:-1] if not is_of_otpy(base) for x in vars(base).items()]
 
 
@@ -239,14 +230,11 @@ def check_save_state(cls: type) -> None:
     if definition(cls.__mro__, "save_state") in (None, UNSET):
         return
     for name, value in _own_attributes(cls):
-        if name != "save_state" and any(_calls_save(x.__code__) for x in _decorated(value, name)):
+        codes = (code for layer in _decorated(value, name) for code in codes_in(layer.__code__))
+        if name != "save_state" and any("save_state" in code.co_names for code in codes):
             return
     raise BadArgument(
         f"{cls.__qualname__} has save_state, but otpy calls that only for the server of a key; "
         f"reach it with horde.call(horde, ({cls.__qualname__}, key), request). To run it unsaved, "
         "as in a test, set its save_state to None"
     )
-
-
-def _calls_save(code: CodeType) -> bool:
-    return any("save_state" in one.co_names for one in codes_in(code))

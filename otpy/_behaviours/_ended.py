@@ -45,5 +45,4 @@ class Ended:
         self._notified = False
 
     def take(self, most: int) -> list[Pid]:
-        """Remove and return up to ``most`` processes."""
         return [self.pids.popleft() for _ in range(min(len(self.pids), most))]

@@ -9,7 +9,7 @@ server.
 
 from collections.abc import Iterable, Mapping
 from itertools import islice
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from otpy._behaviours._ends.servers import await_casts_of_script
 from otpy._behaviours._machines.supervision import Child
@@ -27,11 +27,10 @@ from otpy.terms.patterns import guarded
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
-S = TypeVar("S")
 MAX_NAMED = 3  # children by which a warning describes a supervisor that has no name
 
 
-class InternalServer(GenServer[S], NotesStop, kernel=True):
+class InternalServer[S](GenServer[S], NotesStop, kernel=True):
     """A server on whose state other processes depend."""
 
     log: ClassVar[Logger] = logger("otpy.gen_server")
@@ -101,7 +100,6 @@ def own_server(proc: Process | None) -> InternalServer[Any] | None:
 
 
 def supervises(proc: Process) -> bool:
-    """Return whether a process is a supervisor of any kind."""
     return (server := own_server(proc)) is not None and server.supervises
 
 

@@ -12,7 +12,6 @@ Rules:
 """
 
 import logging
-from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum
 from math import inf
@@ -278,7 +277,6 @@ def callback_for(item: Any) -> str | None:
 
 
 def expected(loop: "BehaviourLoop", item: Any, result: Any) -> str:
-    """Describe the results that the callback for ``item`` may return."""
     callback = callback_for(item)
     name = f"{type(loop.module).__qualname__}.{callback}"
     if isinstance(item, Call) and result is None:
@@ -371,7 +369,6 @@ class BehaviourLoop:
         raise NotImplementedError
 
     def replace_state(self, state: Any) -> None:
-        """Replace the state that ``get_state`` returns."""
         raise NotImplementedError
 
     def shown(self) -> dict[str, Any]:
@@ -379,21 +376,14 @@ class BehaviourLoop:
         return {"state": self.get_state()}
 
     def init_done(self, result: Any) -> Any:
-        """Handle the result of ``init``."""
         raise NotImplementedError
 
     def handle(self, item: Any) -> Any:
-        """Handle one item of the mailbox."""
         raise NotImplementedError
 
     def run_terminate(self, reason: Any) -> Any:
         """Call the module's ``terminate``; return its result, which may be awaitable."""
         raise NotImplementedError
-
-    @property
-    def held(self) -> "deque[Any] | None":
-        """The mailbox items that are held back while the process is suspended or is a standby."""
-        return self.proc.held
 
     @property
     def stands_by(self) -> bool:
@@ -543,7 +533,6 @@ class BehaviourLoop:
             self.special = True
 
     def release_work(self) -> None:
-        """Undo ``hold_work``."""
         lost, self.lost_lease = self.lost_lease, None
         if lost is not None:
             lost.stop_recording()
@@ -575,13 +564,11 @@ class BehaviourLoop:
     # Start.
 
     def attach(self, proc: Process) -> None:
-        """Belong to a process that is about to start."""
         self.proc = proc
         proc.take_call(self.starter)
         self.module._otpy_attach(proc, self.arg)
 
     def begin(self) -> Any:
-        """Register the name, run ``init`` and answer the starter."""
         return self.run_init() if self.name is None else _standby.begin(self)
 
     def mark(self) -> None:
@@ -713,7 +700,6 @@ class BehaviourLoop:
         return run_for(self.proc, type_of(self.module), result, self.is_terminating)
 
     def completed_or_crash(self, result: Any, item: Any) -> Any:
-        """Do as ``completed``, and end the process if the coroutine raises."""
         try:
             return self.completed(result)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
@@ -799,7 +785,6 @@ class BehaviourLoop:
         self._exit(reason, item, then, error)
 
     def _terminate_failed(self, error: BaseException) -> tuple[Any, BaseException]:
-        """Return the exit reason and the error after ``terminate`` has raised ``error``."""
         if not self.proc.alive:
             raise ProcessExit(self.proc.reason) from None
         return reason_of(error), error

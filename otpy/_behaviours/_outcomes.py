@@ -36,7 +36,6 @@ class Outcome(Enum):
 
 
 def is_of_otpy(defined: object) -> bool:
-    """Return whether a class or a function is one of otpy's own."""
     return str(defined.__module__).startswith("otpy.")
 
 
@@ -70,11 +69,9 @@ class Outcomes:
         self.origins = frozenset[Any]().union(*self.returns.values())
 
     def all(self) -> set[Outcome]:
-        """Return the outcomes that the function can have."""
         return set(map(self.of, self.origins))
 
     def of(self, origin: object) -> Outcome:
-        """Return the outcome of returning a value with this origin."""
         if not isinstance(origin, Path):
             is_plain = isinstance(origin, Constant) or origin == COMPUTED
             return Outcome.KEEPS if is_plain else Outcome.UNKNOWN

@@ -37,14 +37,12 @@ class ReadOnlyCheck:
 
     @property
     def complaint(self) -> str:
-        """The text for a method that has changed the state."""
         return (
             f"{self.name} has read_only=True, but the state has changed while it ran. Remove "
             "read_only=True, or make the change in another request"
         )
 
     def has_changed(self, state: Any) -> bool:
-        """Return whether a state differs from the one before the method."""
         after = self._contents(state)
         return len(after) != len(self.before) or not all(map(_is_same, self.before, after))
 
@@ -55,7 +53,6 @@ class ReadOnlyCheck:
         return result
 
     async def awaited(self, result: Any) -> Any:
-        """Do as ``passed`` when an async method has returned."""
         return self.passed(await result)
 
     def _contents(self, state: Any) -> list[Any]:
@@ -113,7 +110,6 @@ def _items(value: Any) -> list[Any] | None:
 
 
 def _members(kind: type) -> dict[str, Any]:
-    """Return the slots and the cached properties of a class."""
     return {
         name: member
         for base in reversed(kind.__mro__)

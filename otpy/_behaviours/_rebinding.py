@@ -153,7 +153,6 @@ class Rebinding:
         return self.outcomes[origin] is not Outcome.REPLACES
 
     def complaint(self, title: str, assignment: Assignment, state: object = None) -> str:
-        """Return the text of the error for a lost assignment."""
         result = self.slot.example.format(self.variable)
         remedy = f"Change it in place, or return {result}"
         if assignment.method is not None:

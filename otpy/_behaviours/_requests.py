@@ -25,8 +25,6 @@ from otpy.terms.signals import CallSignal, CancelCallSignal
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_tuple, plain_number
 
-# Requests whose answers come as messages, for ``gen_server`` and ``erpc``.
-
 R = TypeVar("R")
 # Requests that have no declared type of answer. A message of any other class must derive from
 # Request, so that a type checker reports a call with a message that is meant for casts.
@@ -144,7 +142,6 @@ class PendingResponse:
 
     @property
     def empty(self) -> bool:
-        """True for a collection without requests."""
         return not self.entries
 
     def is_answer(self, message: Any) -> bool:
@@ -335,12 +332,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     Raises ``BadArgument`` if no answer can come any more, and ``WouldBlockLoop`` in a coroutine. In
     OTP, this is ``gen_server:receive_response/1,2,3``.
     """
-    timeout = in_seconds(timeout)
-    me = current_for_blocking("gen_server.receive_response")
-    asked = PendingResponse("receive_response", source, KINDS, delete)
-    if asked.empty:
-        return "no_request"
-    return result_of(asked, await_answer(me, asked, deadline_of(me, timeout)), me)
+    return _await_result("receive_response", source, timeout, delete, gives_up=True)
 
 
 @overload
@@ -357,12 +349,18 @@ def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> A
     After the result "timeout", you can wait for the same request again. In OTP, this is
     ``gen_server:wait_response/1,2,3``.
     """
-    timeout = in_seconds(timeout)
-    me = current_for_blocking("gen_server.wait_response")
-    asked = PendingResponse("wait_response", source, KINDS, delete)
+    return _await_result("wait_response", source, timeout, delete, gives_up=False)
+
+
+def _await_result(what: str, source: Any, timeout: Within, delete: bool, gives_up: bool) -> Any:
+    me = current_for_blocking(f"gen_server.{what}")
+    asked = PendingResponse(what, source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    return result_of(asked, await_answer(me, asked, deadline_of(me, timeout)))
+    response = await_answer(me, asked, deadline_of(me, in_seconds(timeout)))
+    if response is None and gives_up:
+        response = asked.give_up(me, forget)
+    return "timeout" if response is None else _result_of(asked, response)
 
 
 @overload
@@ -382,7 +380,7 @@ def check_response(message: Any, source: Any, delete: bool = True) -> Any:
     asked = PendingResponse("check_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    return result_of(asked, message) if asked.is_answer(message) else "no_reply"
+    return _result_of(asked, message) if asked.is_answer(message) else "no_reply"
 
 
 def waits_as[F: Callable[..., Any]](module: str, function: F) -> F:
@@ -400,17 +398,7 @@ def waits_as[F: Callable[..., Any]](module: str, function: F) -> F:
     return cast("F", named)
 
 
-def result_of(
-    asked: PendingResponse, response: Response | None, giving_up: Process | None = None
-) -> Any:
-    """Return what the functions above return for a response, or for none in time.
-
-    Without a response, the process ``giving_up`` gives up the requests.
-    """
-    if response is None and giving_up is not None:
-        response = asked.give_up(giving_up, forget)
-    if response is None:
-        return "timeout"
+def _result_of(asked: PendingResponse, response: Response) -> Any:
     request, label = asked.of(response)
     ok, value = response.ok, response.value
     if type(value) is Failure:

@@ -199,9 +199,7 @@ class Loop(BehaviourLoop):
             callback = self.cast_method if type(item.request) is MethodCall else self.handle_cast
             work = partial(self._run, callback, item.request, item)
         else:
-            message = item.message
-            if self.fitted is not None:
-                message = self.fitted(message)
+            message = item.message if self.fitted is None else self.fitted(item.message)
             work = partial(self._run, self.module.handle_info, message, item.message)
         return handled(self.proc, item, item.trace, work)
 
@@ -245,7 +243,7 @@ class Loop(BehaviourLoop):
         elif isinstance(result, NoReply):
             if proc.handling is from_:  # else the callback itself called ``reply``
                 proc.defer_call(from_)
-        elif isinstance(result, Stop):
+        else:
             if result.state is not UNSET:
                 self.state = result.state
             if result.reply is not UNSET:
@@ -278,7 +276,6 @@ class Loop(BehaviourLoop):
         return self._done(result, item)
 
     async def _awaited(self, result: Any, item: Any, done: Callable[[Any, Any], Any]) -> None:
-        """Await the result of an async callback, and give it to ``done``."""
         try:
             result = await result
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report

@@ -12,6 +12,7 @@ from otpy._behaviours._ends import program
 from otpy._behaviours._ends.servers import Unsupervised
 from otpy._behaviours._loop import BehaviourLoop
 from otpy._behaviours._server_loop import Loop
+from otpy._behaviours._singleton.holders import starter_pid
 from otpy._behaviours._singleton.ticks import check_ticks
 from otpy._behaviours.results import UNSET, Ignore
 from otpy._runtime._current import current, current_for_blocking
@@ -207,7 +208,6 @@ def _part(how: str, pid: Pid, ref: Ref | None) -> None:
 def start_failed(
     how: str, pid: Pid, ref: Ref | None, value: Any, timeout: float | None
 ) -> NoReturn:
-    """Clean up after a failed start and raise the exception for its answer."""
     _part(how, pid, ref)
     if value is REPLY_TIMED_OUT:
         process.exit(pid, "kill")
@@ -225,7 +225,6 @@ def start_failed(
 
 
 def await_end(pid: Pid, seconds: float) -> None:
-    """Wait until a process has ended, for ``seconds`` at most."""
     ref = process.monitor(pid)
     with Awaiting(current(), [ref]):
         down = receive_answer((ref,), (Down,), seconds)
@@ -277,8 +276,7 @@ def entered_server(
 ) -> Loop:
     from otpy.gen_server import GenServer
 
-    given: object = module
-    if not (isinstance(given, type) and issubclass(given, GenServer)):
+    if not (isinstance(module, type) and issubclass(module, GenServer)):
         raise BadArgument(f"enter_loop({shown(module)}): expected a GenServer class")
     check_timeout(timeout)
     loop = entered(me, module._otpy_loop, module, name)
@@ -292,7 +290,7 @@ def entered[L: BehaviourLoop](
 ) -> L:
     """Check the name and return the loop that ``me`` enters; it has no state yet."""
     _check_name(me, name)
-    made = loop(instance_of(module), None, _parent(me), None, name)
+    made = loop(instance_of(module), None, starter_pid(me), None, name)
     made.proc = me
     me.server = made
     made.begin_work()
@@ -309,13 +307,6 @@ def _check_name(me: Process, name: Any) -> None:
     if isinstance(name, Via):
         raise ProcessExit(("process_not_registered_via", name.module))
     raise ProcessExit("process_not_registered")
-
-
-def _parent(me: Process) -> Pid | None:
-    if not me.ancestors:
-        return None
-    first = me.ancestors[0]
-    return first if isinstance(first, Pid) else me.node.names.whereis(first)
 
 
 # The hooks are registered at import, so that the program's own exit functions run before them. This

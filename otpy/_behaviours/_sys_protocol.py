@@ -41,19 +41,16 @@ DEFAULT_KEPT = 10  # events that ``sys.log`` keeps for True, as in OTP
 
 
 def is_statistics(flag: object) -> bool:
-    """Return whether ``flag`` is a valid argument of ``sys.statistics``."""
     return isinstance(flag, bool) or (isinstance(flag, str) and flag == "get")
 
 
 def is_log(keep: object) -> bool:
-    """Return whether ``keep`` is a valid argument of ``sys.log``."""
     if isinstance(keep, str):
         return keep in LOGGED
     return isinstance(keep, bool) or is_whole(keep, 0)
 
 
 def is_path(path: object) -> bool:
-    """Return whether ``path`` is a valid argument of ``sys.log_to_file``."""
     return path is False or (isinstance(path, str) and bool(path))
 
 
@@ -145,7 +142,6 @@ class Debug:
             installed.state = state
 
     def configure(self, kind: str, request: Any) -> tuple[bool, Any]:
-        """Answer a request that changes or reads the debugging of the process."""
         match kind:
             case "statistics" if request == WITH_TIMES or is_statistics(request):
                 return True, self._statistics(request)
@@ -223,8 +219,7 @@ def handle(loop: "BehaviourLoop", item: System) -> None:
     proc.take_call(item.from_)
     if item.kind == "terminate":
         loop.stop(item.request, None)  # the caller gets the exit reason as its answer
-    ok, value = _ask(loop, item.kind, item.request)
-    answer_call(proc, item.from_, ok, value)
+    answer_call(proc, item.from_, *_ask(loop, item.kind, item.request))
 
 
 def _ask(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
@@ -301,7 +296,6 @@ def formatted(loop: "BehaviourLoop", why: str, status: dict[str, Any]) -> dict[s
 
 
 def logged(loop: "BehaviourLoop") -> list[Any]:
-    """Return the events that the process has kept for ``sys.log``, the oldest first."""
     return list(loop.debug.log or ()) if loop.debug is not None else []
 
 

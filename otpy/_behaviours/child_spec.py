@@ -4,17 +4,7 @@ from collections.abc import Callable, Mapping
 from importlib import import_module
 from itertools import islice
 from types import FunctionType, MethodType
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    ClassVar,
-    Literal,
-    Protocol,
-    TypedDict,
-    TypeVar,
-    Unpack,
-    overload,
-)
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypedDict, Unpack, overload
 
 import pykka
 from msgspec.structs import asdict, astuple, force_setattr, replace
@@ -59,14 +49,12 @@ class UnknownKeyOrWrongValue:
 # Stands beside the ``TypedDict`` of some options. It accepts a ``dict[str, Any]``, whose keys
 # cannot be checked, but no dict display, which would hide a misspelt key.
 AnyOptions = Mapping[str, UnknownKeyOrWrongValue]
-A = TypeVar("A")
-A_contra = TypeVar("A_contra", contravariant=True)
 
 
-class Takes(Protocol[A_contra]):
+class Takes[A](Protocol):
     """A class that can be a child with an argument of some type."""
 
-    def child_spec(self, arg: A_contra, /) -> Any: ...
+    def child_spec(self, arg: A, /) -> Any: ...
 
 
 class ChildOptions(TypedDict, total=False):
@@ -415,8 +403,7 @@ def _made(child: Any) -> ChildSpec:
         raise BadChildSpec(
             ("invalid_child_spec", child), f"{shown(child)} is not a child; expected {FORMS}{hint}"
         )
-    made = make(arg)
-    spec = made if isinstance(made, ChildSpec) else _made(made)
+    spec = _made(make(arg))
     backoff = getattr(module, "_otpy_child_options", {}).get("backoff")
     if backoff is not None and spec.backoff is None:  # the class has a ``child_spec`` of its own
         return replace(spec, backoff=backoff)

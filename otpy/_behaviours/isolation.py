@@ -84,7 +84,6 @@ def marked(what: str, fn: Any, green: Any, isolated: Any, max_memory: Any) -> An
 
 
 def unmarked(fn: Any) -> Any:
-    """Return the user's function."""
     return fn.fn if type(fn) is IsolatedFunction else fn
 
 
@@ -201,17 +200,14 @@ def _load(module: str) -> Any:
 
 
 def servers() -> Any:
-    """Return the module that runs isolated servers."""
     require_fork("isolated=True", BadArgument)
     return _load("otpy.peer._server")
 
 
 def functions() -> Any:
-    """Return the module that runs isolated functions."""
     require_fork("isolated=True", BadArgument)
     return _load("otpy.peer._functions")
 
 
 def commands() -> Any:
-    """Return the module that runs programs of the operating system."""
     return _load("otpy.peer._commands")

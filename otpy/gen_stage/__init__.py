@@ -83,10 +83,9 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, is_whole
 
 S = TypeVar("S")
-T = TypeVar("T")
 QUICK_READ = 0.001  # seconds of a read after which ``from_enumerable`` reads twice as many events
 MAX_READ_EVENTS = 1000  # events that it reads before it emits them
 
@@ -255,7 +254,6 @@ def start_link(
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage linked to the caller, as ``gen_server.start_link`` starts a server."""
-    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start_link")
     _check_module(module)
     return gen_server.start_link(
@@ -273,7 +271,6 @@ def start(
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage as ``start_link`` does, without a link."""
-    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start")
     _check_module(module)
     return gen_server.start(
@@ -397,10 +394,10 @@ def async_info(stage: Dest, message: Any) -> None:
 # Iterables as producers.
 
 
-class _Reading(Generic[T]):
+class _Reading:
     """The state of a producer made of an iterable."""
 
-    def __init__(self, source: Iterator[T]) -> None:
+    def __init__(self, source: Iterator[Any]) -> None:
         self.source = source
         self.owed = 0  # events that consumers wait for
         self.most = 1  # events to read before they are emitted
@@ -415,23 +412,23 @@ class _Start(NamedTuple):
     options: dict[str, Any]
 
 
-class _FromEnumerable(GenStage[_Reading[Any]]):
+class _FromEnumerable(GenStage[_Reading]):
     """A producer that emits the items of an iterable, and ends with the last one."""
 
     def init(self, arg: _Start, /) -> Any:
         return Producer(_Reading(iter(arg.events)), **arg.options)
 
-    def handle_demand(self, demand: int, state: _Reading[Any], /) -> Any:
+    def handle_demand(self, demand: int, state: _Reading, /) -> Any:
         state.owed += demand
         return NoReply() if state.reads else self._read(state)
 
-    def handle_info(self, message: Any, state: _Reading[Any], /) -> Any:
+    def handle_info(self, message: Any, state: _Reading, /) -> Any:
         if message is not state:
             return super().handle_info(message, state)
         state.reads = False
         return self._read(state)
 
-    def _read(self, state: _Reading[Any]) -> Any:
+    def _read(self, state: _Reading) -> Any:
         """Emit the next items; a slow iterable gives one at a time, so that none has to wait."""
         if state.error is not None:
             raise state.error
@@ -500,10 +497,8 @@ def stream(producers: Dest | list[Any], **options: Unpack[SubscriptionOptions]) 
     given = checked_options({"max_deliveries": NO_LIMIT, **options})
     if not isinstance(producers, list):
         return Stream([(producers, given)])
-    found = [
-        (one, given) if own == Options() else (one, own) for one, own in subscriptions(producers)
-    ]
-    return Stream(found)
+    found = subscriptions(producers)
+    return Stream([(one, given if own == Options() else own) for one, own in found])
 
 
 __all__ = [

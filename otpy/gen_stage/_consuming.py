@@ -8,6 +8,7 @@ consumer ends, and gets them from ``last_signals``, even after a kill.
 """
 
 from collections import deque
+from functools import partial
 from typing import Any, Literal
 
 from msgspec.structs import replace
@@ -113,13 +114,9 @@ class ConsumingLoop(Loop):
             subscribe(self.proc.node, producer, Subscribe(ref, self.proc.pid, request.options))
         return upstream
 
-    def _subscribed(self, kind: str, upstream: Upstream) -> Any:
-        def callback(_: Any, state: Any) -> Any:
-            return self.module.handle_subscribe(
-                kind, upstream.options, upstream.subscription, state
-            )
-
-        return self._run(callback, None, Subscribing(upstream))
+    def _subscribed(self, upstream: Upstream) -> Any:
+        callback = partial(self.module.handle_subscribe, "producer", upstream.options)
+        return self._run(callback, upstream.subscription, Subscribing(upstream))
 
     def _events(self, item: Events) -> Any:
         """Handle events that have arrived, or keep them until their turn has come."""
@@ -199,7 +196,6 @@ class ConsumingLoop(Loop):
         return self.ending is None and (dispatcher is None or dispatcher.wanted() > 0)
 
     def _take(self) -> Any:
-        """Handle the next list of events that has arrived, if there is one."""
         for upstream in self.upstreams.values():
             if upstream.end is not None and self._is_over(upstream):
                 return self._left(upstream)
@@ -348,10 +344,7 @@ class ConsumingLoop(Loop):
         return self._cancelled(subscription, Ending(why, upstream))
 
     def _cancelled(self, subscription: Subscription, item: Ending) -> Any:
-        def callback(why: Any, state: Any) -> Any:
-            return self.module.handle_cancel(why, subscription, state)
-
-        return self._run(callback, item.why, item)
+        return self._run(partial(self.module.handle_cancel, item.why), subscription, item)
 
     def _ended(self, item: Ending, upstream: Upstream) -> None:
         """End with the producer, or subscribe again, if the subscription says so."""
@@ -373,4 +366,4 @@ class ConsumingLoop(Loop):
         if located(self.proc, item.request.producer) is None:
             process.send_after(self.proc.pid, item.later(), item.pause)
             return None
-        return self._subscribed("producer", self._subscribe(item.request))
+        return self._subscribed(self._subscribe(item.request))

@@ -77,7 +77,6 @@ def _text(pid: Any) -> str:
 
 
 def _handling(upstream: Upstream) -> int:
-    """Return how many events a consumer is handling now."""
     intake = upstream.intake
     return max(0, upstream.options.max_demand - intake.open - intake.size - intake.done)
 

@@ -149,5 +149,4 @@ class Again(msgspec.Struct, Notice, frozen=True):
     pause: float = PAUSES.first
 
     def later(self) -> "Again":
-        """Return the message for the next try."""
         return Again(self.request, PAUSES.after(self.pause))

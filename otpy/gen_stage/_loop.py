@@ -79,7 +79,6 @@ class StageLoop(DrainingLoop):
         return super().run_init()
 
     def init_done(self, result: Any) -> Any:
-        """Handle the result of ``init``, which also gives the role of the stage."""
         kind = type_of(result)
         if issubclass(kind, Ok):
             if kind not in ROLES:
@@ -142,7 +141,7 @@ class StageLoop(DrainingLoop):
                     return self._again(Again(request))
                 upstream = self._subscribe(request)
                 self._answer(from_, upstream.subscription)
-                return self._subscribed("producer", upstream)
+                return self._subscribed(upstream)
             case Inform(message) if self.dispatcher is None:
                 self.proc.put(message)
                 return None
@@ -203,7 +202,6 @@ class StageLoop(DrainingLoop):
         return again
 
     def _finish(self, item: OwnItem) -> None:
-        """Do what follows a callback of a stage."""
         match item:
             case Handling():
                 self._handled(item.upstream, item.count)

@@ -49,7 +49,6 @@ class Options(msgspec.Struct, frozen=True):
         return hash(msgspec.structs.astuple(self)[: self.__released_fields__])
 
     def intake(self) -> Intake:
-        """Return the consumer's end of a subscription with these options."""
         return Intake(
             self.max_demand,
             self.min_demand,

@@ -44,7 +44,6 @@ STREAMED = (Events, Closed, Drain, Flush, Keeps, UnreadMessage)  # what a stream
 
 
 def _ref(message: Any) -> Ref:
-    """Return the subscription of a message to a stream."""
     ref: Ref = message.dest if type(message) is UnreadMessage else message.ref
     return ref
 
@@ -181,7 +180,6 @@ class Stream(ClosingIterator, Generic[T]):
         return [when for when, _ in self._absent]
 
     def _ask(self) -> None:
-        """Confirm the events that were taken, and ask for more."""
         upstream, count = self._from, self._size
         self._from, self._size = None, 0
         if upstream is None:

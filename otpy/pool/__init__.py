@@ -106,8 +106,7 @@ def _options(
             raise BadArgument(
                 f"pool: {what}={shown(value)}; expected a whole number of at least {least}"
             )
-    timeout = check_timeout(timeout)
-    return Options(module, arg, size, max_waiting, max_requests, timeout)
+    return Options(module, arg, size, max_waiting, max_requests, check_timeout(timeout))
 
 
 def status(pool: process.Dest) -> dict[str, Any]:

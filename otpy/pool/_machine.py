@@ -62,13 +62,11 @@ class Dispatcher:
         return []
 
     def started(self, worker: int) -> Effects:
-        """Take a worker that has just started."""
         self.served[worker] = 0
         self.free[worker] = None
         return self._dispatch()
 
     def finished(self, worker: int) -> Effects:
-        """Note that a worker has answered its request."""
         del self.busy[worker]
         self.served[worker] += 1
         if self.served[worker] == self.max_requests:

@@ -244,10 +244,7 @@ def yield_[T](task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited 
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.yield_"))
     got = _receive([task.ref], timeout)
-    if got is None:
-        return None
-    result: Done[T] | Exited = _result(got, ("task", "yield_", (task, timeout)))
-    return result
+    return None if got is None else _result(got, ("task", "yield_", (task, timeout)))
 
 
 def yield_many[T](
@@ -333,7 +330,7 @@ def shutdown[T](
         reason = last.reason
     elif is_word(reason, NOPROC):
         # It had ended before. The task's own monitor has the reason, unless that was taken already.
-        reason = _reason_of_down(task.ref)
+        reason = (waiting.take_answer(current(), (task.ref,), (Down,)) or down).reason
     process.demonitor(task.ref, flush=True)
     got = _in_mailbox(task.ref)
     if got is not None:
@@ -357,8 +354,7 @@ def ignore[T](task: Task[T]) -> Done[T] | Exited | None:
         raise BadArgument(f"task {shown(task)} does not have an associated task process")
     got = _in_mailbox(task.ref)
     if got is not None:
-        result: Done[T] | Exited = _result(got, ("task", "ignore", (task,)))
-        return result
+        return _result(got, ("task", "ignore", (task,)))
     process.unlink(task.pid)
     process.demonitor(task.ref, flush=True)
     return None
@@ -492,7 +488,7 @@ def _in_mailbox(ref: Ref) -> Any:
     return waiting.take_answer(current(), (ref,), OUTCOMES)
 
 
-def _result(got: Any, request: tuple[Any, ...]) -> Any:
+def _result(got: Any, request: tuple[Any, ...]) -> Done[Any] | Exited:
     if not isinstance(got, Down):
         process.demonitor(got[0], flush=True)
         return Done(got[1])
@@ -505,11 +501,6 @@ def _is_active(monitor: Ref) -> bool:
     me = current()
     with me.owned:
         return active_monitor(me, monitor) is not None
-
-
-def _reason_of_down(ref: Ref) -> Any:
-    down = waiting.take_answer(current(), (ref,), (Down,))
-    return NOPROC if down is None else down.reason
 
 
 __all__ = [

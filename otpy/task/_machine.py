@@ -54,7 +54,6 @@ class StreamWindow:
         return bool(self._came) if not self._ordered else self._given in self._results
 
     def give(self) -> Any:
-        """Remove and return the next result."""
         position = self._given if self._ordered else self._came.popleft()
         self._given += 1
         return self._results.pop(position)

@@ -135,7 +135,6 @@ class Options:
         return (module, function, (self.timeout,))
 
     def timeout_error(self) -> CallTimeout:
-        """Return the error for a task that has exceeded ``timeout``."""
         error = CallTimeout("timeout", self.request)
         error._hint = (
             f": {code_name(self.fn)} took longer than {self.timeout:g} s for one item. If it needs "
@@ -263,7 +262,7 @@ class StreamMonitor(GenServer[None]):
             self.asked = None
             gen_server.reply(asked, self.results)
             self.results = []
-        return NoReply(timeout=self._left()) if self.options.timeout is not None else NoReply()
+        return NoReply(timeout=self._left())
 
     def _left(self) -> float | None:
         """Kill the tasks that are late; return the seconds until the next one is, or None."""
@@ -342,10 +341,8 @@ class Stream(ClosingIterator, Generic[A, T]):
             if result is TIMED_OUT and options.on_timeout == "exit":
                 raise options.timeout_error()
             if isinstance(result, Exited) and options.zip_input_on_exit:
-                given = window.input_of(position)
-                window.finish(position, Exited((given, result.reason)))
-            else:
-                window.finish(position, result)
+                result = Exited((window.input_of(position), result.reason))
+            window.finish(position, result)
 
     def _part(self) -> Pid | None:
         """Mark the stream as over; return its monitor if that must still be closed."""

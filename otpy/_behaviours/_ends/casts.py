@@ -59,7 +59,6 @@ class Casts:
         return True
 
     def unfinished(self) -> Iterator[str]:
-        """Yield texts about the casts that are not finished."""
         for loop in self._active(list(self.node.procs.values())):
             if loop.proc not in self._endless and _is_handling_cast(loop):
                 yield f"a cast that {title(loop)} has not finished"

@@ -117,7 +117,6 @@ class NodeAtExit:
         return began + min(EXIT_TIME, began - self.timed_out_at)
 
     def wait(self, began: float) -> None:
-        """Wait for casts and for the work of the subjects."""
         is_done = False
         try:
             is_done = self._wait_until(self._end_of_wait(began))
@@ -133,7 +132,6 @@ class NodeAtExit:
         return any([work.is_unfinished() for work in self.works])  # noqa: C419 - advances each
 
     def finish(self, began: float) -> None:
-        """Wait again, run ``terminate``, and report the losses."""
         if self.is_finished:
             return
         self.is_finished = True

@@ -28,7 +28,7 @@ from otpy._behaviours._ends.casts import (
 )
 from otpy._behaviours._loop import LOGS, BehaviourLoop
 from otpy._behaviours._machines.supervision import Restarts
-from otpy._behaviours._singleton.holders import MAX_DEPTH, above
+from otpy._behaviours._singleton.holders import MAX_DEPTH, above, starter_pid
 from otpy._runtime._current import current
 from otpy._runtime._ending.deadline import RECORDING, WORK
 from otpy._runtime.node import Node
@@ -77,7 +77,6 @@ class Ending:
                     process.receive(Down, timeout=max(0.0, until - self.node.clock.now()))
 
     def losses(self) -> list[str]:
-        """Return a text for each piece of work that is unfinished."""
         found = list(self.casts.unfinished())
         for loop in self._asked:
             if loop.proc.alive:
@@ -118,7 +117,6 @@ def _ask_to_stop(loop: BehaviourLoop, seconds: float) -> None:
 
 
 def listed(losses: list[str]) -> str:
-    """Return the first losses as one text."""
     more = [f"and {len(losses) - MAX_NAMED} more"] if len(losses) > MAX_NAMED else []
     return "; ".join([*losses[:MAX_NAMED], *more])
 
@@ -151,8 +149,7 @@ def _in_order(loops: list[BehaviourLoop]) -> Iterable[list[BehaviourLoop]]:
 
 def _starter_of(proc: Process) -> Process | None:
     """Return the server that has started a process, with or without a link, if it still runs."""
-    starter = proc.ancestors[0] if proc.ancestors else None
-    pid = starter if isinstance(starter, Pid | None) else proc.node.names.whereis(starter)
+    pid = starter_pid(proc)
     found = None if pid is None else proc.node.procs.get(pid)
     return found if found is not None and found.server is not None else None
 

@@ -267,7 +267,6 @@ class Restarts(msgspec.Struct):
         child.pid = None
 
     def running(self) -> list[Child]:
-        """Return the children that have a process, in start order."""
         return [child for child in self.children.values() if child.pid is not None]
 
 
@@ -280,12 +279,7 @@ def admit(recent: deque[float], max_restarts: int, max_seconds: float, now: floa
 
 
 def wants_restart(restart: Restart, reason: Any) -> bool:
-    """Return whether a child that ended with ``reason`` is restarted."""
-    if restart == "permanent":
-        return True
-    if restart == "temporary":
-        return False
-    return not is_shutdown(reason)
+    return restart == "permanent" or (restart == "transient" and not is_shutdown(reason))
 
 
 class Dynamic(msgspec.Struct):
@@ -324,7 +318,6 @@ class Dynamic(msgspec.Struct):
         child.restarting, child.paused_until = False, None
 
     def exited(self, pid: Pid, reason: Any, now: float, draw: float = 0.0) -> list[Step]:
-        """Handle the end of a child that the supervisor did not stop."""
         child = self.children.get(pid)
         if child is None or child.restarting:
             return []
@@ -336,7 +329,6 @@ class Dynamic(msgspec.Struct):
         return []
 
     def resume(self, child: Child) -> list[Step]:
-        """Start a child whose pause is over."""
         child.paused_until = None
         return [StartChild(child)]
 

@@ -47,7 +47,6 @@ def decline(me: Process, from_: From, reason: Any) -> None:
 
 
 def call_name(attempt: Attempt, server: Any, request: Any, timeout: Any, wait: object) -> Any:
-    """Do what ``gen_server.call`` does with ``wait=True``."""
     check_flag("wait", wait)
     me = current_for_blocking("gen_server.call")
     called = ("gen_server", "call", (server, request, timeout))

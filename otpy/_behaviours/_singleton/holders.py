@@ -72,12 +72,16 @@ def _is_holder(proc: Process) -> bool:
     )
 
 
+def starter_pid(proc: Process) -> Pid | None:
+    starter = proc.ancestors[0] if proc.ancestors else None
+    return starter if isinstance(starter, Pid | None) else proc.node.names.whereis(starter)
+
+
 def above(proc: Process) -> Iterator[Process]:
     """Yield the processes that this one is below, the nearest first."""
     node = proc.node
     for _ in range(MAX_DEPTH):
-        starter = proc.ancestors[0] if proc.ancestors else None
-        pid = starter if isinstance(starter, Pid | None) else node.names.whereis(starter)
+        pid = starter_pid(proc)
         if pid is None or (parent := node.procs.get(pid)) is None:
             return
         # A child that is being stopped still counts as linked, because its supervisor removes the

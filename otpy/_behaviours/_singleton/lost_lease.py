@@ -29,7 +29,6 @@ class LostLease:
         return self.own_items is not None
 
     def admits(self, item: Any) -> bool:
-        """Return whether the process handles the item that it has just taken."""
         if self.own_items is None:
             if self.notice is None or item is not self.notice:
                 return False

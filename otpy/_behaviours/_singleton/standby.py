@@ -43,7 +43,6 @@ from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
     from otpy._behaviours._loop import BehaviourLoop
-    from otpy._runtime.tasks import TaskProcess
 
 LOG = logger("otpy.supervisor")
 PAUSES = Doubling(0.01, 1.0)  # seconds between repeated tries to get a free name
@@ -164,7 +163,6 @@ def service_of(proc: Process, name: Any) -> tuple[Any, Any]:
 
 
 def begin(loop: "BehaviourLoop") -> Any:
-    """Register the name and run ``init``, or wait as a standby."""
     service, key = service_of(loop.proc, loop.name)
     restart = None if loop.as_child is None else loop.as_child.restart
     standby = Standby(loop.proc, service, key, restart)
@@ -183,7 +181,7 @@ def begin(loop: "BehaviourLoop") -> Any:
         _try_later(loop, NameFree(standby.ref, key, None), YIELD_TIME)
         return _begun(loop, standby, False)
     if is_task(loop.proc) and getattr(service, "waits", True):
-        return _begin_async(loop, loop.proc, standby)
+        return _register_async(loop, standby, standby.register_at_start, _begun)
     return _begun(loop, standby, standby.register_at_start())
 
 
@@ -204,10 +202,6 @@ def _claim(loop: "BehaviourLoop", service: Any, key: Any) -> Claim:
     registry = "global" if isinstance(loop.name, Global) else id(service)
     code = class_name(class_of(loop.proc))
     return Claim(loop.proc, name_key(registry, key), f"name {shown(key)}", code)
-
-
-async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
-    await _finished(_begun(loop, standby, await _register_async(proc, standby.register_at_start)))
 
 
 def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
@@ -240,15 +234,14 @@ def _poll_later(loop: "BehaviourLoop", standby: Standby) -> None:
         loop.proc.put(NameFree(standby.ref, standby.key, None))
 
 
-async def _register_async(proc: "TaskProcess", register: Callable[[], bool]) -> bool:
+async def _register_async(
+    loop: "BehaviourLoop", standby: Standby, register: Callable[[], bool], then: Callable[..., Any]
+) -> None:
     """Register in a separate process, because a name service blocks and a task must not."""
     from otpy._runtime.tasks import run_sync
 
-    return await run_sync(offload, proc, as_own_process(proc.node, register))
-
-
-async def _finished(result: Any) -> None:
-    if is_awaitable(result):
+    won = await run_sync(offload, loop.proc, as_own_process(loop.proc.node, register))
+    if is_awaitable(result := then(loop, standby, won)):
         await result
 
 
@@ -303,7 +296,7 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
     standby.has_predecessor |= not is_word(why, NOPROC)
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
-        return _try_async(loop, loop.proc, standby)
+        return _register_async(loop, standby, standby.register, _tried)
     return _tried(loop, standby, standby.register())
 
 
@@ -315,10 +308,6 @@ def _decline(loop: "BehaviourLoop", standby: Standby) -> None:
     LOG.info("%r does not take over the name %r: it is about to stop", loop.proc.pid, standby.key)
     if isinstance(loop.name, Global) and loop.name.quorum is not None:
         standby.service.decline(standby.key, standby.pid)
-
-
-async def _try_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
-    await _finished(_tried(loop, standby, await _register_async(proc, standby.register)))
 
 
 def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:

@@ -33,9 +33,8 @@ from otpy._behaviours._singleton.standby import MUST_START
 from otpy._behaviours._start import await_end
 from otpy._behaviours._supervision.backoff_origin import check_backoff, has_written_backoff
 from otpy._behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
-from otpy._behaviours._supervision.public_ids import public_id
 from otpy._behaviours._supervision.stop_limits import StopLimits, report_late
-from otpy._behaviours._supervision.titles import title_of
+from otpy._behaviours._supervision.titles import public_id, title_of
 from otpy._behaviours._ticker import HEALTHY_TICKS, UnfinishedTicks
 from otpy._behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy._behaviours.results import Ignore
@@ -141,7 +140,6 @@ def report(
 
 
 def _is_crash(reason: Any, label: str) -> bool:
-    """Return whether an exit reason comes from an exception or from a callback's bad result."""
     cause, calls = unwound(reason)
     is_bad_result = is_tuple(cause) and len(cause) == 2 and is_word(cause[0], "bad_return_value")
     return bool(calls) or type(cause) is Crash or (is_bad_result and label != "start_error")
@@ -187,8 +185,7 @@ def report_stopped(dropped: DroppedCasts) -> None:
 
 
 def progress(child: Child) -> None:
-    """Log that a child was started."""
-    if LOG.isEnabledFor(logging.INFO) and child.pid is not None:
+    if child.pid is not None:
         _log(logging.INFO, child, {"label": "progress"}, "started", ())
 
 
@@ -203,8 +200,8 @@ def _log(
 ) -> None:
     if not LOG.isEnabledFor(level):
         return
-    with Reporting(current().pid):
-        me = current()
+    me = current()
+    with Reporting(me.pid):
         spec: ChildSpec = child.spec
         is_debug = LOG.isEnabledFor(logging.DEBUG)
         pid: Any = ("restarting", child.pid) if child.pid and child.restarting else child.pid
@@ -259,8 +256,7 @@ MANY_CHILDREN = 100  # children of a supervisor above which they count as many
 
 
 def about_child(me: Process, child: Child) -> dict[str, Any]:
-    """Return the data that all of these events have."""
-    return _about(*_parts(me, child, child.pid))
+    return _about(*_parts(me, child, child.pid), {})
 
 
 def _parts(me: Process, child: Child, pid: Pid | None) -> tuple[Any, Any, Modules, Pid | None]:
@@ -274,14 +270,24 @@ def _parts(me: Process, child: Child, pid: Pid | None) -> tuple[Any, Any, Module
     )
 
 
-def _about(supervisor: Any, id_: Any, modules: Modules, pid: Pid | None) -> dict[str, Any]:
+def _about(
+    supervisor: Any, id_: Any, modules: Modules, pid: Pid | None, more: dict[str, Any]
+) -> dict[str, Any]:
     kind = class_name(modules[0]) if is_tuple(modules) and modules else plain(modules)
     return {
         "supervisor": name_text(supervisor),
         "child": kind if is_word(id_, "undefined") else plain(id_),
         "pid": None if pid is None else pid_text(pid),
         "class": kind,
+        **more,
     }
+
+
+def _emit(node: Node, event: str, parts: tuple[Any, ...], is_frequent: bool) -> None:
+    if is_frequent:
+        node.events.emit_unkept(event, _about(*parts))
+    else:
+        node.events.emit_late(event, _about, parts)
 
 
 def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None:
@@ -298,18 +304,8 @@ def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None
     often = child.is_one_of_many and not again
     if often and not node.events.handlers.get("child_started"):
         return
-    parts = (*_parts(me, child, pid), again, node.clock.now() - began)
-    if often:
-        node.events.emit_unkept("child_started", _started(*parts))
-    else:
-        node.events.emit_late("child_started", _started, parts)
-
-
-def _started(
-    supervisor: Any, id_: Any, modules: Modules, pid: Pid | None, again: bool, seconds: float
-) -> dict[str, Any]:
-    about = _about(supervisor, id_, modules, pid)
-    return {**about, "restart": again, "init_seconds": seconds}
+    more = {"restart": again, "init_seconds": node.clock.now() - began}
+    _emit(node, "child_started", (*_parts(me, child, pid), more), often)
 
 
 def note_end(child: Child, reason: Any) -> None:
@@ -333,22 +329,11 @@ def note_end(child: Child, reason: Any) -> None:
     child.ends = (*child.ends[1 - KEPT_ENDS :], (node.clock.wall(), text))
     if not graceful:
         child.crashes += 1  # after ``ends``, which other threads read by this number
-    parts = (*_parts(me, child, child.pid), text, node.clock.now() - child.since)
-    if often:
-        node.events.emit_unkept("child_ended", _ended(*parts))
-    else:
-        node.events.emit_late("child_ended", _ended, parts)
-
-
-def _ended(
-    supervisor: Any, id_: Any, modules: Modules, pid: Pid | None, reason: str, seconds: float
-) -> dict[str, Any]:
-    about = _about(supervisor, id_, modules, pid)
-    return {**about, "reason": reason, "alive_seconds": seconds}
+    more = {"reason": text, "alive_seconds": node.clock.now() - child.since}
+    _emit(node, "child_ended", (*_parts(me, child, child.pid), more), often)
 
 
 def note_sibling(child: Child, cause: Child, strategy: str) -> None:
-    """Remember that a child was stopped because of its sibling ``cause``."""
     me = current()
     text = f"its sibling {about_child(me, cause)['child']} ended ({strategy})"
     child.ends = (*child.ends[1 - KEPT_ENDS :], (me.node.clock.wall(), text))
@@ -556,8 +541,7 @@ def start_error(reason: Any) -> StartError:
 def ask(module: str, supervisor: Dest, *request: Any) -> Any:
     """Call a supervisor, for the function of ``module`` that the request is named after."""
     current_for_blocking(f"{module}.{request[0]}")
-    answer: Any = gen_server.call(supervisor, request, timeout=None)
-    return answer
+    return gen_server.call(supervisor, request, timeout=None)
 
 
 def accepted(answer: tuple[bool, Any]) -> Any:
@@ -584,15 +568,9 @@ def start_result(value: tuple[Any, Any]) -> Any:
 def child_info(child: Child) -> ChildInfo:
     spec = child.spec
     pid: Any = "restarting" if child.restarting else child.pid
-    return ChildInfo(child.id, pid, spec.type, spec.code, _holder(child.pid))
-
-
-def _holder(pid: Pid | None) -> Pid | None:
-    if pid is None:
-        return None
-    loop = behaviour_of(current().node.procs.get(pid))
-    waiting = loop.standby if isinstance(loop, BehaviourLoop) else None
-    return waiting.holder if waiting is not None else None
+    loop = behaviour_of(None if child.pid is None else current().node.procs.get(child.pid))
+    standby = loop.standby if isinstance(loop, BehaviourLoop) else None
+    return ChildInfo(child.id, pid, spec.type, spec.code, standby.holder if standby else None)
 
 
 # Stopping many children at once: all get their exit signals, then each has its own time to end.
@@ -610,19 +588,19 @@ def stop_children(
     not end as requested, each with its exit reason. Add the casts that the others have left
     unhandled to ``dropped``.
     """
-    stopping = _Stopping(current(), list(children), dropped)
+    stopping = _Stopping(current(), children, dropped)
     stopping.signal_children(pause)
     stopping.wait()
     return stopping.failures
 
 
 class _Stopping:
-    def __init__(self, me: Process, children: list[Child], dropped: DroppedCasts) -> None:
+    def __init__(self, me: Process, children: Iterable[Child], dropped: DroppedCasts) -> None:
         self.me = me
         self.dropped = dropped
         self.limits = StopLimits(me)
-        self.children = children
-        self.pids: dict[Pid, Child] = {}
+        self.children = [child for child in children if not child.restarting]
+        self.pids: set[Pid] = set()
         self.waiting: dict[Ref, Child] = {}
         self.early_reasons: dict[Pid, Any] = {}  # of children that ended before their signal
         self.by_timeout: dict[float, list[Ref]] = {}  # monitors of children, by shutdown timeout
@@ -641,13 +619,12 @@ class _Stopping:
         self.find()
         for part in self.parts(self.children):
             for child in part:
-                if not child.restarting:
-                    ref = process.monitor(child.pid)
-                    self.waiting[ref] = child
-                    process._unlink_to_end(child.pid)
-                    self.by_timeout.setdefault(self.limits.shut_down(child), []).append(ref)
-                    if pause:
-                        await_end(child.pid, pause)
+                ref = process.monitor(child.pid)
+                self.waiting[ref] = child
+                process._unlink_to_end(child.pid)
+                self.by_timeout.setdefault(self.limits.shut_down(child), []).append(ref)
+                if pause:
+                    await_end(child.pid, pause)
             self.collect()  # after each batch, so that no pass takes long
 
     def find(self) -> None:
@@ -657,9 +634,8 @@ class _Stopping:
         dead = False
         for part in self.parts(self.children):
             for child in part:
-                if not child.restarting:
-                    self.pids[child.pid] = child
-                    dead = dead or child.pid not in procs
+                self.pids.add(child.pid)
+                dead = dead or child.pid not in procs
         if dead:
             self.yield_now()  # its ``Exit`` may still be on its way from another thread
         else:
@@ -667,7 +643,6 @@ class _Stopping:
         self.collect()
 
     def wait(self) -> None:
-        """Wait until all children have ended, and kill those whose time expires."""
         now = self.me.node.clock.now
         began = now()
         timeouts = sorted({*self.by_timeout, inf})
@@ -733,7 +708,6 @@ class _Stopping:
             note_stopped(self.me, child, self.dropped)
 
     def yield_now(self) -> None:
-        """Let other processes of this scheduler run."""
         self.me.park(REPLY, self.me.node.clock.now())
 
 
@@ -754,7 +728,6 @@ class Trees:
 
 
 def become_supervisor() -> None:
-    """Let this process trap exits, and its node stop it gracefully."""
     process.flag(trap_exit=True)
     node = current().node
     node.own(Trees).hook(node)
