@@ -64,7 +64,6 @@ class NodeOptions(MeshOptions, frozen=True, kw_only=True):
         return cls(**all_in_seconds({name: arguments[name] for name in NAMES if name in arguments}))
 
     def checked(self, name: str) -> Self:
-        """Return the checked options, as ``MeshOptions.checked`` does."""
         check_seconds("sync_nodes_timeout", self.sync_nodes_timeout)
         check_seconds("orphan_grace", self.orphan_grace)
         _check_names_options(self.lease_time, self.names_per_minute)

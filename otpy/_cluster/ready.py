@@ -158,11 +158,9 @@ class NameSync:
 
     @property
     def enough(self) -> bool:
-        """True if the cluster has formed."""
         return len(self.met) + 1 >= self.min_nodes or (self.formed and bool(self.met))
 
     def begin(self, peer: str) -> None:
-        """Wait for the names of a node with which a session began."""
         self.end(peer)
         self.asked[gen_server.send_request(SERVER, ("sync", peer)).ref] = peer
 
@@ -172,7 +170,6 @@ class NameSync:
         self.asked = {ref: about for ref, about in self.asked.items() if about != peer}
 
     def take(self, message: Any) -> None:
-        """Handle a message about a node, or an answer of the name server."""
         match message:
             case NodeUp(peer):
                 self.begin(peer)

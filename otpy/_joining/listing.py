@@ -266,7 +266,6 @@ class TableListing:
         self.mesh.wire.later(QUESTION_INTERVAL, partial(self._ask, key, answers, questions - 1))
 
     def on_vouched(self, key: str) -> None:
-        """Handle a peer's answer that it admits a key."""
         self._decide(key, None)
 
     def _decide(self, key: str, refusal: str | None) -> None:

@@ -42,17 +42,14 @@ class Row(Entry, frozen=True):
 
     @property
     def address(self) -> str:
-        """``tcp://host:port#key``."""
         return f"{tcp(self.host, self.port)}#{self.key}"
 
     @property
     def place(self) -> str:
-        """``host:port``."""
         return tcp(self.host, self.port).removeprefix("tcp://")
 
     @property
     def is_fresh(self) -> bool:
-        """True if the row had been written less than ``FRESH_TIME`` seconds before it was read."""
         return self.age < FRESH_TIME
 
 
@@ -140,6 +137,5 @@ class Apart:
         self.since: dict[str, float] = {}
 
     def overdue(self, unconnected: list[Row], read_at: float, now: float) -> list[Row]:
-        """Update the timers, and return the services whose grace period has run out."""
         self.since = {row.key: self.since.get(row.key, now) for row in unconnected}
         return [row for row in unconnected if read_at - self.since[row.key] >= self.grace]

@@ -99,11 +99,9 @@ class NodeTable(ABC):
         self._state: dict[Any, Any] = {}
 
     def write(self, row: Row) -> None:
-        """Insert or renew a row, and commit."""
         self._ask(WRITE.format(now=self.NOW, or_update=self.OR_UPDATE), **asdict(row))
 
     def read(self) -> list[Row]:
-        """Return the rows of the cluster."""
         found = self._ask(READ.format(age=self.AGE))
         return [
             Row(name, host, port, 0, bool(hidden), key, bool(script), proof, version, float(age))
@@ -111,11 +109,9 @@ class NodeTable(ABC):
         ]
 
     def delete(self, key: str) -> None:
-        """Delete the row with this key, if there is one."""
         self._ask(DELETE, key=key)
 
     def purge(self) -> None:
-        """Delete the rows that nobody has written for a long time."""
         self._ask(PURGE.format(age=self.AGE), seconds=KEPT_TIME)
 
     def local_address(self) -> str | None:
@@ -170,8 +166,6 @@ class NodeTable(ABC):
 
 
 class PostgresTable(NodeTable):
-    """The table in PostgreSQL."""
-
     STATEMENTS = (
         CREATE.format(time="TIMESTAMPTZ") + ";\nCOMMENT ON TABLE otpy_nodes IS 'otpy nodes 1'"
     )
@@ -203,8 +197,6 @@ class PostgresTable(NodeTable):
 
 
 class MySQLTable(NodeTable):
-    """The table in MySQL or MariaDB."""
-
     SCHEMA = (
         CREATE.format(time="DATETIME(6)")
         + " ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin COMMENT = 'otpy nodes 1'"

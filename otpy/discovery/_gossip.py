@@ -81,8 +81,6 @@ def _ipv4(what: str, address: object) -> ipaddress.IPv4Address:
 
 
 class OpenGossip:
-    """The socket of one node, and the nodes that it has found."""
-
     def __init__(self, config: Gossip, here: Here) -> None:
         self.config = config
         self.clock = here.clock

@@ -174,11 +174,9 @@ class _GlobalNames:
         node.own(Subjects).questions[_kinship.QUESTION] = _kinship.class_names
 
     def leased(self, quorum: tuple[str, ...] | int) -> LeasedNames:
-        """Return the service for names with this quorum."""
         return LeasedNames(self, self.leases, quorum)
 
     def dead(self, pid: Pid) -> bool:
-        """Return whether this node knows that a process has ended."""
         return self.deaths.include(self.node, pid)
 
     def register_name(
@@ -209,13 +207,11 @@ class _GlobalNames:
         return [*self.names.named.get(pid, ()), *leased]
 
     def end_holders(self, _reason: object, seconds: float) -> None:
-        """End the processes of this node that still hold names, before the node disconnects."""
         leased = (pid for pids in list(self.leases.holders.table.values()) for pid in pids)
         holders = {*self.names.named, *leased}
         _end_holders([pid for pid in holders if self.node.is_here(pid)], seconds)
 
     def register_or_monitor(self, name: Any, pid: Pid, ref: Ref) -> bool:
-        """Register the name or, if another process holds it, monitor it, atomically."""
         note_global_name(self.node)
         if self.leases.whereis(name) is not None:
             self.monitor_name(name, pid, ref)
@@ -226,11 +222,9 @@ class _GlobalNames:
         return bool(done)
 
     def why_stranger(self, name: Any, pid: Pid, holder: Pid) -> str | None:
-        """Return why ``pid`` must not wait for a holder that does another job, or None."""
         return _kinship.why_stranger(self.node, name, pid, holder)
 
     def unregister_name(self, name: Any) -> None:
-        """Release the name on all nodes."""
         holder = self.leases.whereis(name)
         server = server_of(self.node) if holder is None else At(LEASE_SERVER, holder.node)
         gen_server.call(server, ("unregister", name), timeout=None)
@@ -261,7 +255,6 @@ class _GlobalNames:
         return min(live, default=None)
 
     def send(self, name: Any, message: Any) -> Pid:
-        """Send a message to the holder and return its pid. Raises ``NotRegistered``."""
         pid = self.whereis_name(name)
         if pid is None:
             raise NotRegistered(f"no process is registered globally as {shown(name)}")
@@ -335,7 +328,6 @@ def _process_of(node: Node) -> AbstractContextManager[object]:
 
 
 def _start_again(service: _GlobalNames) -> None:
-    """Start the name server again, without names, if it was killed."""
     if service.node.names.whereis(SERVER) is None:
         check_may_wait("global_.start")
         many_names = service.names.many_names
@@ -381,7 +373,6 @@ def _resolver_text(resolve: Resolver) -> str:
 
 
 def _checked_key(what: str, name: Any, pid: object) -> Any:
-    """Check the arguments of a registration, and return the key of its name."""
     check_may_wait(f"global_.{what}")
     key = Global(name).name
     if not isinstance(pid, Pid):

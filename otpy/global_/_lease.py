@@ -1,8 +1,6 @@
 """Names held as leases: ``Global`` names with ``quorum=``.
 
-The protocol is in ``global_/_machines/lease.py`` and ``global_/_machines/lease_granter.py``, the
-server process in ``_lease_server.py``. Users call the functions as ``global_.lease``,
-``global_.members`` and so on.
+The protocol is in ``_machines/lease.py``, and the server process in ``_lease_server.py``.
 """
 
 from typing import Any, Literal

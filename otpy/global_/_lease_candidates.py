@@ -74,18 +74,14 @@ class Candidacy(msgspec.Struct):
 
     @property
     def until(self) -> float:
-        """The end of the lease."""
         return self.candidate.until
 
     @property
     def wake(self) -> float:
-        """The time at which something is due next."""
         return min(self.candidate.wake, self.deadline)
 
 
 class PlainNames(Protocol):
-    """The part of the service for names without a quorum that leases use."""
-
     def dead(self, pid: Pid) -> bool: ...
     def whereis_plain(self, name: Any) -> Pid | None: ...
     def monitor_plain(self, name: Any, pid: Pid, ref: Ref) -> None: ...
@@ -124,8 +120,6 @@ class Leases:
 
 
 class Candidates:
-    """The half of the lease server that acts for the processes of its node."""
-
     def __init__(self, service: Leases) -> None:
         self.node = current().node
         self.here = self.node.name
@@ -146,7 +140,6 @@ class Candidates:
         return self.node.clock.boottime()
 
     def contend(self, candidacy: Candidacy, effects: Effects) -> None:
-        """Carry out the effects that a candidate returned."""
         candidate = candidacy.candidate
         for effect in effects:
             match effect:
@@ -198,12 +191,10 @@ class Candidates:
             me.node.delivery.send_in_session(me, dest, ("lease", self.here, sendable), session)
 
     def broadcast(self, message: tuple[Any, ...]) -> None:
-        """Send a message to every other lease server."""
         for peer in self.node.connections.visible():
             self.send(peer, message)
 
     def freed(self, freed: list[Freed]) -> None:
-        """Notify the processes that monitor these names."""
         for one in freed:
             for pid, ref in one.watchers:
                 process.send(pid, NameFree(ref, one.name, one.reason))
@@ -261,17 +252,14 @@ class Candidates:
         return candidacy
 
     def tick(self, candidacy: Candidacy) -> None:
-        """Let the candidate do what is due."""
         effects = candidacy.candidate.tick(self.now(), self.node.entropy.random())
         self.contend(candidacy, effects)
 
     def watch(self, pid: Pid) -> None:
-        """Monitor a process of this node, if that is not done yet."""
         if pid not in self.watched:
             self.watched[pid] = process.monitor(pid)
 
     def answer(self, candidacy: Candidacy, ok: bool) -> None:
-        """Answer the registration of the candidacy, if one still waits."""
         request, candidacy.request = candidacy.request, None
         candidacy.deadline = NEVER
         if request is not None:
@@ -290,7 +278,6 @@ class Candidates:
             process.send(candidacy.candidate.pid, NameFree(ref, name, self.holders.why(name)))
 
     def announce(self, candidacy: Candidacy) -> None:
-        """Notify all nodes that the process holds the name, and answer its registration."""
         if not candidacy.announced:
             candidacy.announced = True
             _, name, pid, token = message = held(candidacy)
@@ -307,7 +294,6 @@ class Candidates:
                 self.refuse(candidacy)
 
     def refuse(self, candidacy: Candidacy) -> None:
-        """Answer False to the registration, and end the candidacy."""
         self.answer(candidacy, False)
         self.end(candidacy, "refused")
 
@@ -349,7 +335,6 @@ class Candidates:
             self.stopped()
 
     def unregister(self, name: Any) -> None:
-        """Release a name that a process of this node holds."""
         candidacy = self.holding(name)
         if candidacy is not None:
             self.end(candidacy, "unregistered")
@@ -441,6 +426,5 @@ class Candidates:
 
 
 def held(candidacy: Candidacy) -> tuple[str, Any, Pid, int]:
-    """Return the message that announces a holder to the other nodes."""
     candidate = candidacy.candidate
     return "held", candidate.name, candidate.pid, candidate.first

@@ -66,8 +66,6 @@ def _give_back(leases: Leases, _reason: object, seconds: float) -> None:
 
 
 class LeaseServer(GenServer["LeaseServerState"]):
-    """The lease server process."""
-
     _otpy_kind = "cluster"
 
     def init(self, arg: Leases) -> Ok["LeaseServerState"]:
@@ -139,8 +137,6 @@ class LeaseServer(GenServer["LeaseServerState"]):
 
 
 class LeaseServerState(Candidates):
-    """The state machines, their timer and their disk."""
-
     def __init__(self, service: Leases) -> None:
         super().__init__(service)
         self.timer: tuple[float, Ref] | None = None
@@ -213,7 +209,6 @@ class LeaseServerState(Candidates):
                     assert_never(effect)
 
     def flush(self) -> None:
-        """Deliver the messages between this node's state machines, and set the timer."""
         while self.own:
             self.dispatch(self.here, self.own.popleft())
         wake = min((candidacy.wake for candidacy in self.candidacies.values()), default=NEVER)
@@ -229,7 +224,6 @@ class LeaseServerState(Candidates):
     # Events.
 
     def message(self, sender: str, body: Any) -> None:
-        """Handle a message of another lease server."""
         if not self.node.connections.sees(sender):
             return
         match body:
@@ -263,7 +257,6 @@ class LeaseServerState(Candidates):
         return is_hashable(name) and pid.node == sender
 
     def dispatch(self, sender: str, body: Any) -> None:
-        """Pass a message to the granter or to the candidates for its name."""
         message = read(body)
         if message is None:
             return
@@ -286,14 +279,12 @@ class LeaseServerState(Candidates):
                 self.refuse(candidacy)
 
     def node_up(self, peer: str) -> None:
-        """Add a node that came up, and ask it for the holders there."""
         self.granter.node_up(peer)
         self.send(peer, ("hello",))
         for candidacy in self.candidacies.values():
             candidacy.candidate.node_up(peer, self.now(), self.node.entropy.random())
 
     def node_down(self, peer: str) -> None:
-        """Remove a node that went down, with the holders there."""
         self.granter.node_down(peer)
         for candidacy in self.candidacies.values():
             candidacy.candidate.node_down(peer)
@@ -301,7 +292,6 @@ class LeaseServerState(Candidates):
         self.note_confirmed(peer)
 
     def down(self, pid: Pid, reason: Any) -> None:
-        """Handle the end of a process of this node."""
         self.service.electors.pop(pid, None)
         self.watched.pop(pid, None)
         self.holders.pid_down(pid)
@@ -311,7 +301,6 @@ class LeaseServerState(Candidates):
 
 
 def _configured(quorum: Any) -> Quorum | None:
-    """Return the quorum of a registration, or None if it is not valid."""
     try:
         return Quorum.of(quorum_of(quorum))
     except BadArgument:

@@ -39,17 +39,13 @@ class Folder(Protocol):
         """Make the folder if needed, and lock it; return False if another node uses it."""
         ...
 
-    def leave(self) -> None:
-        """Unlock the folder."""
-        ...
+    def leave(self) -> None: ...
 
     def names(self) -> list[str]:
         """Return the names of the files, sorted."""
         ...
 
-    def read(self, name: str) -> bytes:
-        """Return the contents of a file."""
-        ...
+    def read(self, name: str) -> bytes: ...
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file atomically, and return when it is on the disk."""
@@ -61,7 +57,6 @@ class Folder(Protocol):
 
 
 def checked_folder(state_dir: Any) -> Folder | None:
-    """Return the folder for a ``state_dir=``. Raises ``BadArgument``."""
     if state_dir is None or isinstance(state_dir, Folder):
         return state_dir
     return Directory(checked_path("state_dir", state_dir))
@@ -246,7 +241,6 @@ def _carrier(file: list[Any], is_floor: bool) -> tuple[list[Any], int]:
 
 
 def _sealed(data: bytes, is_floor: bool) -> bytes:
-    """Return the bytes of a file with their checksum."""
     file = _unpack(data)
     crc = zlib.crc32(_pack(file))
     items, place = _carrier(file, is_floor)

@@ -55,15 +55,12 @@ RESOLVER_DEADLINE = 5.0
 
 
 class Service(Protocol):
-    """The part of the name service that the server uses."""
-
     names: Names
     since: dict[Pid, float]
     rate_alarm: RateAlarm | None
 
 
 def server_of(node: Node) -> Pid:
-    """Return the name server of a node. Raises ``NotDistributed``."""
     pid = node.names.whereis(SERVER)
     if pid is None:
         raise NotDistributed(
@@ -73,8 +70,6 @@ def server_of(node: Node) -> Pid:
 
 
 class NameServer(GenServer["State"]):
-    """The name server process."""
-
     _otpy_kind = "cluster"
 
     def init(self, arg: Service) -> Ok["State"]:
@@ -169,8 +164,6 @@ class Conflict(msgspec.Struct):
 
 
 class State:
-    """The state machines, and the processes that they monitor."""
-
     def __init__(self, service: Service) -> None:
         self.node = current().node
         self.names = service.names
@@ -195,7 +188,6 @@ class State:
     # Effects of the state machines.
 
     def do(self, effects: Effects) -> None:
-        """Carry out the effects that the state machine for names returned."""
         for effect in effects:
             match effect:
                 case Send(node, message):
@@ -231,7 +223,6 @@ class State:
                 check_holder(self.node.procs.get(effect.pid))
 
     def registered(self, name: Any) -> None:
-        """Count a name that this node has registered, and warn if there are too many."""
         for pid in self.names.table.get(name, ()):
             if self.node.is_here(pid):
                 self.since.setdefault(pid, self.node.clock.now())
@@ -257,14 +248,12 @@ class State:
         LOG_THREAD.wait()
 
     def watch_locks(self, pid: Pid) -> None:
-        """Monitor a process for as long as it holds a lock."""
         if pid in self.locks.held_by:
             self.watch("locks", pid, pid)
         else:
             self.unwatch("locks", pid)
 
     def send(self, node: str, message: Message | Again) -> None:
-        """Send a message to the name server of another node."""
         me, session = current(), self.sessions.get(node, 0)
         dest, mine = At(SERVER, node), self.node.name
         body = message.to_tuple()
@@ -342,7 +331,6 @@ class State:
             self.do(self.names.node_up(peer))
 
     def node_down(self, peer: str) -> None:
-        """Remove a node that went down, or whose name server ended."""
         self.heard.pop(peer, None)
         self.unwatch("server", peer)
         self.do(self.names.node_down(peer))
@@ -358,7 +346,6 @@ class State:
             self.node_up(peer)
 
     def down(self, ref: Ref, reason: Any) -> None:
-        """Handle the end of a monitored process."""
         if ref in self.conflicts:
             self.decided(ref, reason)
             return
@@ -385,7 +372,6 @@ class State:
         self.conflicts[ref] = Conflict(name, first, second, pid, timer)
 
     def decided(self, ref: Ref, reason: Any) -> None:
-        """Apply the choice of a resolver that ended; if it failed, ``first`` keeps the name."""
         conflict = self.conflicts.pop(ref)
         process.cancel_timer(conflict.timer)
         first, second = conflict.first, conflict.second

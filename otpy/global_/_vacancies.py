@@ -35,7 +35,6 @@ class Vacancies:
         self._open: dict[Any, _Vacancy] = {}
 
     def refused(self, candidate: Candidate) -> None:
-        """Note a failed attempt to get a free name."""
         node = self._node
         name = candidate.name
         now = node.clock.now()
@@ -51,7 +50,6 @@ class Vacancies:
             vacancy.problem.report(text, logging.ERROR)
 
     def filled(self, name: Any) -> None:
-        """Note that a name has a holder."""
         self._end(name, "has a holder again")
 
     def _end(self, name: Any, outcome: str) -> None:

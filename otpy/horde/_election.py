@@ -67,8 +67,6 @@ class Horde(StoreElection):
 
 
 class HordeStore(Store[bool]):
-    """Takes, checks and releases the registry's key for one candidate."""
-
     def __init__(self, election: Horde, pid: Pid, now: Now) -> None:
         self.election = election
         self.pid = pid
@@ -99,8 +97,6 @@ class HordeStore(Store[bool]):
 
 
 class HordeWatch(LocalWatch):
-    """The wait for another holder of the registry's key."""
-
     def __init__(self, election: Horde, pid: Pid) -> None:
         super().__init__(election.leads)
         self.pid = pid

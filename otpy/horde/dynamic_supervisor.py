@@ -429,7 +429,6 @@ def start_child(
 
 
 def _running(node: Node, horde: Name) -> LocalHorde:
-    """Return this node's part of a horde. Raises ``ChildError`` if that part is stopping."""
     found = find(node, horde)
     if found.is_leaving:
         raise ChildError("shutting_down")

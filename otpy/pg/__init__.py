@@ -269,7 +269,6 @@ def _with_hint(error: CallExit, scope: str) -> CallExit:
 
 
 def _missing(scope: str) -> str:
-    """Return an error message that says that a scope is not running, and how to start it."""
     argument = "" if scope == DEFAULT else shown(scope)
     return (
         f"the scope {shown(scope)} does not run on {current().node.name}; put "

@@ -82,7 +82,6 @@ KINDS = by_tag(get_args(Message))
 
 
 def read(message: Any) -> Message | None:
-    """Return the message that travelled as this tuple, or None if the tuple is not valid."""
     typed: Message | None = from_tuple(message, KINDS)
     match typed:
         case Sync():
@@ -186,7 +185,6 @@ class Groups:
     # Local processes.
 
     def join(self, key: Key, pids: Sequence[Pid]) -> Effects:
-        """Add local processes to a group."""
         if not pids:
             return []
         effects: Effects = []
@@ -221,7 +219,6 @@ class Groups:
         return True, effects + [Unwatch(pid) for pid in gone if not self.concerns(pid)]
 
     def pid_down(self, pid: Pid) -> Effects:
-        """Handle the end of a local process that was a member or had a monitor."""
         for ref in list(self.monitoring.get(pid, ())):
             self.demonitor(ref)
         effects: Effects = []
@@ -266,13 +263,11 @@ class Groups:
         return pid
 
     def concerns(self, pid: Pid) -> bool:
-        """Return whether a local process is a member or has a monitor."""
         return pid in self.local or pid in self.monitoring
 
     # Other nodes.
 
     def node_up(self, node: str) -> Effects:
-        """Handle a node that came up, or that was up when the scope started."""
         return [Discover(node)]
 
     def peer_down(self, pid: Pid) -> Effects:
@@ -287,12 +282,10 @@ class Groups:
         return effects
 
     def holds(self, pid: Pid) -> bool:
-        """Return whether a remote process is a member of any group."""
         peer = self.peers.get(pid.node)
         return peer is not None and pid in peer.members
 
     def message(self, message: Message) -> Effects:
-        """Handle a message of another node's machine, as returned by ``read``."""
         pid = message.pid
         if isinstance(message, Discovery):
             return self._discovered(pid)
@@ -351,13 +344,11 @@ class Groups:
         return [piece, *rest] if last else [piece, *rest, More(peer.pid)]
 
     def _parts(self, pids: Sequence[Pid]) -> list[list[int]]:
-        """Return the pids' numbers, split into one list per message."""
         numbers = [pid.number for pid in pids]
         most = self.sizes.members
         return [numbers[place : place + most] for place in range(0, len(numbers), most)]
 
     def _pieces(self, keys: list[Key]) -> Iterable[list[Key]]:
-        """Yield the groups, split into one list per message."""
         piece: list[Key] = []
         size = 0
         for key in keys:

@@ -85,7 +85,6 @@ def readable(keys: Sequence[Key]) -> list[tuple[Key, Any]]:
 
 
 def _cause(key: Key) -> str | None:
-    """Return why a group cannot be read, or None."""
     try:
         decode(key[0])
     except DecodeError as error:
@@ -120,13 +119,11 @@ class Scopes:
         return any(scope.groups.holds(pid) for scope in list(self.table.values()))
 
     def add(self, node: Node, scope: Scope) -> None:
-        """Add a scope, whose server has just started."""
         node.listings["pg"] = partial(self.listing, node)
         node.delivery.death_listeners["pg"] = self.deaths.mark_dead
         self.table[scope.name] = scope
 
     def find(self, node: Node, name: str) -> Scope | None:
-        """Return the scope of that name if its server is alive, else None."""
         scope = self.table.get(name)
         return scope if scope is not None and scope.pid in node.procs else None
 
@@ -153,7 +150,6 @@ class Scopes:
         return self.living(node, members.copy()) if members is not None else []
 
     def groups(self, node: Node, scope: Scope) -> list[Key]:
-        """Return the groups of a scope that have members."""
         table = scope.groups.table.copy()
         return [key for key, members in table.items() if self.living(node, members.copy())]
 
@@ -170,7 +166,6 @@ class Scopes:
 
 
 def local_groups(node: Node, scope: Scope) -> list[Key]:
-    """Return the groups of a scope that have members on this node."""
     held = list(scope.groups.local.copy().items())
     return list(
         dict.fromkeys(key for pid, counts in held if pid in node.procs for key in [*counts])
@@ -265,8 +260,6 @@ class ScopeServer(GenServer["State"], kernel=True):
 
 
 class State:
-    """The state machine, and the processes that it monitors."""
-
     def __init__(self, node: Node, scope: Scope) -> None:
         self.node = node
         self.scope = scope
@@ -281,7 +274,6 @@ class State:
         self.retries = False  # True while a timer runs for them
 
     def do(self, effects: Effects) -> None:
-        """Carry out the effects that the state machine returned."""
         for effect in effects:
             match effect:
                 case Send(pid, message):
@@ -300,11 +292,9 @@ class State:
                     process.send_after(self.scope.pid, effect, 0.0)
 
     def send(self, pid: Pid, message: Message) -> None:
-        """Send a message to the scope's server on another node."""
         process.send(pid, ("pg", message.to_tuple()))
 
     def discover(self, node: str) -> None:
-        """Greet the scope's server on a node, if there is one."""
         process.send(At(self.scope.name, node), ("pg", Discovery(self.scope.pid).to_tuple()))
 
     def notify(
@@ -327,7 +317,6 @@ class State:
                     process.send(ref, event(ref, group, pids))
 
     def read_later(self) -> None:
-        """Set the timer for the groups that monitors have missed, if there are any."""
         if self.scope.missed and not self.retries:
             self.retries = True
             process.send_after(self.scope.pid, ("$read_again",), RETRY_INTERVAL)
@@ -355,7 +344,6 @@ class State:
         self.read_later()
 
     def watch(self, pid: Pid) -> None:
-        """Monitor a process, if that is not done yet."""
         if pid not in self.watched:
             ref = process.monitor(pid)
             self.watched[pid] = ref
@@ -368,11 +356,9 @@ class State:
             process.demonitor(ref, flush=True)
 
     def update_monitor(self, pid: Pid) -> None:
-        """Monitor a process of this node as long as its memberships or monitors require it."""
         (self.watch if self.groups.concerns(pid) else self.unwatch)(pid)
 
     def down(self, ref: Ref) -> None:
-        """Handle the end of a monitored process, or the loss of its node."""
         pid = self.refs.pop(ref, None)
         if pid is None:
             return

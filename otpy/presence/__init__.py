@@ -267,7 +267,6 @@ def _start_tracker(name: Name, module: type[Presence[Any]]) -> Pid:
 
 
 def _options(cls: type[Presence[Any]], arg: Any) -> tuple[Name, Any]:
-    """Return the name of a tracker and the argument of its ``init``."""
     given = {} if arg is None else keywords(cls.__name__, "Presence", arg, PresenceOptions)
     if cls is Presence and "name" not in given:
         raise BadArgument('Presence needs a name: (Presence, {"name": "users"})')

@@ -55,12 +55,10 @@ _decode = msgspec.msgpack.Decoder(EntryName).decode
 
 
 def entry_key(pid: Pid, topic: str, key: str | int) -> Key:
-    """Return the key of the map for a process in a topic under a key."""
     return (_encode(EntryName(topic, key, pid.started, pid.bits, pid.number)),)
 
 
 def read_key(key: Key) -> EntryName | None:
-    """Return the content of a key of the map, or None if it is not valid."""
     if not is_tuple(key) or len(key) != 1 or type(key[0]) is not bytes:
         return None
     try:
@@ -101,7 +99,6 @@ class Presences:
     # Processes of this node.
 
     def track(self, pid: Pid, topic: str, key: str | int, meta: Any) -> bool:
-        """Add an entry; return False if there is one for this process, topic and key."""
         made = entry_key(pid, topic, key)
         if made in self.local:
             return False
@@ -110,7 +107,6 @@ class Presences:
         return True
 
     def row(self, pid: Pid, topic: str, key: str | int) -> Row | None:
-        """Return the row of an entry of this node, or None if there is no such entry."""
         return self.local.get(entry_key(pid, topic, key))
 
     def update(self, old: Row, topic: str, key: str | int, meta: Any) -> bool:
@@ -128,11 +124,9 @@ class Presences:
         self._show(made, name, row)
 
     def untrack(self, pid: Pid, topic: str, key: str | int) -> None:
-        """Remove an entry, if it exists."""
         self._remove(pid, [entry_key(pid, topic, key)])
 
     def pid_down(self, pid: Pid) -> None:
-        """Remove all entries of a process."""
         self._remove(pid, list(self.held.get(pid, ())))
 
     def _remove(self, pid: Pid, keys: list[Key]) -> None:
@@ -237,7 +231,6 @@ class Presences:
                 remote.ended = incarnation != (creation.started, creation.bits)
 
     def node_ended(self, node: str) -> None:
-        """Note that a node that is out of reach has ended."""
         for remote in self.remotes.values():
             if remote.node == node:
                 remote.ended = True
@@ -279,7 +272,6 @@ class Presences:
                 del self.topics[name.topic]
 
     def size(self) -> int:
-        """Return the number of visible entries."""
         remotes = [remote for remote in list(self.remotes.values()) if remote.shown]
         return len(self.local) + sum(len(remote.rows) for remote in remotes)
 
@@ -299,7 +291,6 @@ class Presences:
             metas.extend((name.key, meta) for meta in found)
 
     def take_diffs(self) -> list[Diff]:
-        """Return the joins and leaves since the last call, in order."""
         diffs, self.diffs = self.diffs, []
         return diffs
 

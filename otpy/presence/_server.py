@@ -108,7 +108,6 @@ class Tracker:
         self.unread.retry(lambda _: None)
 
     def cause(self, entry: tuple[str, str | int, Pid]) -> str | None:
-        """Return why an entry cannot be read; None if it can, or is gone."""
         topic, key, pid = entry
         return cause_of(self.presences.topics.get(topic, {}).get(key, {}).get(pid))
 
@@ -124,7 +123,6 @@ class Tracker:
             yield_between_steps()
 
     def changed(self) -> None:
-        """Notify the server of changes."""
         self.ended.wake(self.node)
 
     def attach(self, handler: Pid) -> float:
@@ -154,13 +152,11 @@ class Trackers:
         self.deaths = DeadPids(lambda pid: False)  # the tracker there removes them in a moment
 
     def ended(self, pid: Pid) -> list[Signal]:
-        """Note that a process of this node has ended."""
         found = [one for one in list(self.table.values()) if pid in one.presences.held]
         return [signal for tracker in found for signal in tracker.ended.note(pid)]
 
 
 def find(node: Node, name: Name) -> Tracker:
-    """Return the tracker with this name. Raises ``NotRegistered``."""
     found = node.own(Trackers).table.get(name if type(name) is str else local_key(name))
     if found is None or not found.running:
         raise NotRegistered(f"unknown presence: {shown(name)}")
@@ -168,8 +164,6 @@ def find(node: Node, name: Name) -> Tracker:
 
 
 class PresenceServer(InternalServer[Tracker]):
-    """The server of a tracker on one node."""
-
     title = "Presence"
 
     def init(self, arg: tuple[Name, Fetch]) -> Any:

@@ -23,24 +23,19 @@ KINDS = by_tag((Broadcast,))
 
 
 def read(message: Any) -> Broadcast | None:
-    """Return the message that travelled as this tuple, or None if the tuple is not valid."""
     return from_tuple(message, KINDS)
 
 
 class Subscriptions:
-    """The subscribers of each topic, and the topics of each subscriber."""
-
     def __init__(self) -> None:
         self.topics: dict[str, dict[Pid, None]] = {}
         self.held: dict[Pid, dict[str, None]] = {}
 
     def subscribe(self, pid: Pid, topic: str) -> None:
-        """Add a subscription, unless there is one."""
         self.topics.setdefault(topic, {})[pid] = None
         self.held.setdefault(pid, {})[topic] = None
 
     def unsubscribe(self, pid: Pid, topic: str) -> None:
-        """Remove a subscription, if there is one."""
         held = self.held.get(pid, {})
         if topic in held:
             del held[topic]

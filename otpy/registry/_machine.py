@@ -44,7 +44,6 @@ class UniqueEntries:
         self.owned: dict[Pid, dict[Any, bool]] = {}
 
     def holder(self, key: Any, alive: Container[Pid]) -> Pid | None:
-        """Return the live process that has the key, or None."""
         entry = self.table.get(key if type(key) in PLAIN else exact(key))
         return entry[0] if entry is not None and entry[0] in alive else None
 
@@ -66,7 +65,6 @@ class UniqueEntries:
         return None
 
     def replace(self, key: Any, pid: Pid, value: Any) -> None:
-        """Set the value of a key that ``pid`` has."""
         kept = exact(key)
         entry = self.table.get(kept)
         if entry is not None and entry[0] == pid:
@@ -106,12 +104,10 @@ class UniqueEntries:
         return more
 
     def lookup(self, key: Any, alive: Container[Pid]) -> list[Entry]:
-        """Return the live holder and its value, as a list of at most one entry."""
         entry = self.table.get(key if type(key) in PLAIN else exact(key))
         return [entry] if entry is not None and entry[0] in alive else []
 
     def keys_of(self, pid: Pid) -> list[Any]:
-        """Return the keys of a process, in the order of registration."""
         return [given(kept) for kept in list(self.owned.get(pid, ()))]
 
     def held(self, key: Any, pid: Pid) -> list[tuple[int, Any]]:
@@ -120,7 +116,6 @@ class UniqueEntries:
         return [(0, entry[1])] if entry is not None and entry[0] == pid else []
 
     def rows(self, alive: Container[Pid]) -> Iterator[Row]:
-        """Yield the key, pid and value of every live holder."""
         for kept, entry in self.table.copy().items():
             if entry[0] in alive:
                 yield given(kept), entry[0], entry[1]
@@ -229,7 +224,6 @@ class DuplicateEntries:
         return [(number, entry[1]) for number, entry in found if entry is not None]
 
     def rows(self, alive: Container[Pid]) -> Iterator[Row]:
-        """Yield the key, pid and value of every entry of a live process."""
         for kept, entries in self.table.copy().items():
             key = given(kept)
             for pid, value in list(entries.values()):

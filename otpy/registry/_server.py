@@ -39,8 +39,6 @@ class Partition:
 
 
 class Table:
-    """The options, metadata and partitions of a registry."""
-
     __slots__ = ("kind", "listeners", "meta", "name", "partitions")
 
     def __init__(self, options: "dict[str, Any]") -> None:
@@ -62,12 +60,10 @@ class Table:
         return Partition(UniqueEntries(first.entries.table), first.lock, owner)
 
     def renew(self, index: int, owner: Pid | None) -> Partition:
-        """Replace a partition with an empty one, as a restart does with an ETS table."""
         made = self.partitions[index] = self._make(index, owner)
         return made
 
     def of(self, pid: Pid) -> Partition:
-        """Return the partition that keeps the entries of a process."""
         partitions = self.partitions
         if len(partitions) == 1:
             return partitions[0]
@@ -79,8 +75,6 @@ class Table:
 
 
 class PartitionServer(InternalServer[Partition], kernel=True):
-    """The server of a partition."""
-
     title = "Registry"
 
     def init(self, arg: tuple[Table, int]) -> Any:
@@ -177,7 +171,6 @@ def _pairs(meta: object) -> list[tuple[Any, Any]]:
 def options(
     *, keys: Any, name: Any, partitions: Any = 1, listeners: Any = (), meta: Any = ()
 ) -> dict[str, Any]:
-    """Check and return the options of a registry. Raises ``BadArgument`` and ``NotAName``."""
     if keys not in ("unique", "duplicate"):
         raise BadArgument(f"expected keys= to be 'unique' or 'duplicate', got: {shown(keys)}")
     if not is_whole(partitions, 1):
@@ -204,7 +197,6 @@ def options(
 
 
 def find(node: Node, name: Name) -> Table:
-    """Return the registry with this name. Raises ``NotRegistered``."""
     key = name if type(name) is str else local_key(name)
     pid = node.names.table.get(key)
     proc = node.procs.get(pid) if pid is not None else None

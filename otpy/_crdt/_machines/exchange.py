@@ -84,7 +84,6 @@ class Peer:
     needs_whole: bool = False  # True if deletes may have been forgotten that it has not seen
 
     def note_answer(self, changes: Changes, sender: Pid, now: float) -> None:
-        """Note that an answer is on its way to the peer."""
         self.new = False
         self.answered_by = sender
         self.answer = changes.vector
@@ -92,8 +91,6 @@ class Peer:
 
 
 class Exchange:
-    """The machine of one replica."""
-
     def __init__(self, me: Pid) -> None:
         self.me = me
         self.map = ReplicatedMap(me)
@@ -116,7 +113,6 @@ class Exchange:
         return Seen(self.me, list(self.map.vector), list(self.map.vector.values()))
 
     def lost(self, pid: Pid, ended: bool, now: float) -> Effects:
-        """Handle the end of a peer, or the loss of its node."""
         peer = self.peers.get(pid.node)
         if peer is None or peer.pid != pid:
             return []

@@ -104,8 +104,6 @@ class Log:
 
 
 class ReplicatedMap:
-    """A replica; ``me`` is its process."""
-
     def __init__(self, me: Pid) -> None:
         self.me = me
         self.vector: Vector = {}
@@ -145,7 +143,6 @@ class ReplicatedMap:
             self._add(key, version)
 
     def _replace(self, key: Key, new: Versions) -> None:
-        """Store the versions of a key, and list them as events."""
         old = self.entries.get(key, ())
         for one in old:
             if one not in new:
@@ -162,7 +159,6 @@ class ReplicatedMap:
                 self._add(key, one)
 
     def _add(self, key: Key, one: Version) -> None:
-        """Add a version to those of a key, and list it as an event."""
         old = self.entries.get(key)
         self.entries[key] = (one,) if old is None else (*old, one)
         self.logs[one.replica].events[one.number] = key

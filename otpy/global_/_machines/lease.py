@@ -171,7 +171,6 @@ class Candidate:
         self.peers.pop(peer, None)
 
     def tick(self, now: float, draw: float) -> Effects:
-        """Do what is due at ``now``."""
         if now < self.wake:
             return []
         match self.state:
@@ -185,7 +184,6 @@ class Candidate:
                 return []
 
     def message(self, sender: str, message: ToCandidate, now: float, draw: float) -> Effects:
-        """Handle the answer of a granter."""
         if self.state == ENDED:
             return []
         if self.state == HOLDING and self._over(now):
@@ -231,7 +229,6 @@ class Candidate:
         return [*self.quorum.members] or [self.node, *self.peers]
 
     def reachable(self) -> list[str]:
-        """Return the granters that a request can reach now."""
         places = self._granters()
         return [place for place in places if place == self.node or place in self.peers]
 

@@ -153,7 +153,6 @@ class Granter:
             promise.refused.pop(peer, None)
 
     def message(self, sender: str, message: ToGranter, now: float) -> Effects:
-        """Handle a request of a candidate on the node ``sender``."""
         match message:
             case Ask():
                 return self._ask(sender, message, now)

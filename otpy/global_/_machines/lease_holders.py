@@ -23,8 +23,6 @@ MAX_REASONS = 1024  # free names
 
 
 class Holders:
-    """The table of holders on one node."""
-
     def __init__(self) -> None:
         self.table: dict[Any, dict[Pid, int]] = {}
         self.last: dict[Any, Any] = {}  # why the last holder of a free name is gone
@@ -46,7 +44,6 @@ class Holders:
         return [Freed(name, reason, watchers)] if watchers else []
 
     def node_down(self, peer: str) -> list[Freed]:
-        """Remove all holders on a node that cannot be reached."""
         lost = self.of(peer)
         return [freed for name, pid in lost for freed in self.gone(name, pid, NOCONNECTION)]
 
@@ -58,25 +55,21 @@ class Holders:
         return []
 
     def pid_down(self, pid: Pid) -> None:
-        """Remove a watcher that has ended."""
         for name, watchers in list(self.watchers.items()):
             watchers[:] = [watcher for watcher in watchers if watcher[0] != pid]
             if not watchers:
                 del self.watchers[name]
 
     def watching(self) -> list[Pid]:
-        """Return the processes that watch any name, each once."""
         found = [pid for watchers in self.watchers.values() for pid, _ in watchers]
         return list(dict.fromkeys(found))
 
     def of(self, node: str) -> list[tuple[Any, Pid]]:
-        """Return the names reported as held by processes of a node, with their holders."""
         return [
             (name, pid) for name, pids in self.table.items() for pid in pids if pid.node == node
         ]
 
     def why(self, name: Any) -> Any:
-        """Return why the last holder of a free name is gone."""
         return self.last.get(name, NOPROC)
 
     def first(self, name: Any) -> list[Pid]:

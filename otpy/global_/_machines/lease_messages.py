@@ -46,7 +46,6 @@ class Quorum(NamedTuple):
 
     @classmethod
     def of(cls, configured: tuple[str, ...] | int) -> "Quorum":
-        """Return the first version, from the configuration of the name."""
         if isinstance(configured, int):
             return cls(0, configured)
         return cls(0, len(configured), tuple(sorted(configured)))
@@ -57,7 +56,6 @@ class Quorum(NamedTuple):
         return self.size // 2 + 1
 
     def next(self, members: tuple[str, ...]) -> "Quorum":
-        """Return the version after this one, with these members."""
         return Quorum(self.version + 1, len(members), members)
 
     def one_apart(self, members: tuple[str, ...]) -> bool:
@@ -73,8 +71,6 @@ class Pending(NamedTuple):
 
 
 class Ask(NamedTuple):
-    """A candidate's request for a promise; ``sent`` is the time by its own clock."""
-
     name: Any
     pid: Pid
     token: Count
@@ -122,14 +118,10 @@ class Release(NamedTuple):
 
 
 class Free(NamedTuple):
-    """A notice that a refused name may be free now."""
-
     name: Any
 
 
 class Propose(NamedTuple):
-    """A holder's proposal of the members of the version after ``version``."""
-
     name: Any
     pid: Pid
     token: Count
@@ -138,8 +130,6 @@ class Propose(NamedTuple):
 
 
 class Accepted(NamedTuple):
-    """A granter's acceptance of a ``Propose``."""
-
     name: Any
     pid: Pid
     token: Count

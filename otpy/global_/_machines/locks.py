@@ -20,8 +20,6 @@ GONE = "gone"  # the node cannot be reached
 
 
 class HeldLock(msgspec.Struct):
-    """A lock: the requester that owns it, and the processes that hold it for the requester."""
-
     requester: Any
     pids: dict[Pid, None]
 
@@ -34,7 +32,6 @@ class Locks:
         self.held_by: dict[Pid, dict[Any, None]] = {}
 
     def take(self, resource: Any, requester: Any, pid: Pid) -> str:
-        """Give a lock to a process if possible, and return the answer."""
         key = guarded(resource)
         held = self.table.get(key)
         if held is None:
@@ -55,7 +52,6 @@ class Locks:
             self._remove(key, pid)
 
     def release_all(self, pid: Pid) -> None:
-        """Release the locks of a process that has ended, or whose node is out of reach."""
         for key in list(self.held_by.get(pid, ())):
             self._remove(key, pid)
 

@@ -73,13 +73,10 @@ class SyncedClaim(NamedTuple):
 
 
 class RegistrationMessage(NodeMessage, frozen=True):
-    """The base class of the messages that carry a registration."""
-
     request: Any
     registration: Registration
 
     def to_tuple(self) -> tuple[Any, ...]:
-        """Return the tuple by which the message travels."""
         return (self.__struct_config__.tag, self.request, tuple(self.registration))
 
 
@@ -143,7 +140,6 @@ class Sync(NodeMessage, frozen=True, tag="sync"):
     claims: tuple[SyncedClaim, ...]
 
     def to_tuple(self) -> tuple[Any, ...]:
-        """Return the tuple by which the message travels."""
         return (self.__struct_config__.tag, tuple(map(tuple, self.claims)))
 
 
@@ -176,7 +172,6 @@ _as_registration = converter(Registration)
 
 
 def read(message: Any) -> Message | Again | None:
-    """Return the message that travelled as this tuple, or None if the tuple is not valid."""
     typed: Message | Again | None = from_tuple(message, KINDS)
     match typed:
         case Gone():  # its reason may be any value
@@ -188,7 +183,6 @@ def read(message: Any) -> Message | Again | None:
 
 
 def registration_of(parts: Any) -> Registration | None:
-    """Return the arguments of a registration, checked, or None if they are not valid."""
     try:
         registration = _as_registration(parts)
     except msgspec.ValidationError:
@@ -202,8 +196,6 @@ Watcher = tuple[Pid, Ref]
 
 
 class Send(msgspec.Struct):
-    """Send a message to the same machine on another node."""
-
     node: str
     message: Message
 
@@ -311,7 +303,6 @@ class Names(msgspec.Struct):
 
     @property
     def coordinator(self) -> str:
-        """The node that grants names, according to this node."""
         return min([self.node, *self.peers])
 
     def owns(self, pid: Pid) -> bool:
@@ -345,7 +336,6 @@ class Names(msgspec.Struct):
         return [Send(asked.asked, Ask(request, asked.registration))]
 
     def unregister(self, name: Any) -> Effects:
-        """Free a name everywhere."""
         effects: Effects = []
         for pid in [*self.superseded.pop(name, {}), *self.table.get(name, {})]:
             if self.owns(pid):
@@ -371,7 +361,6 @@ class Names(msgspec.Struct):
     # Events.
 
     def pid_down(self, pid: Pid, reason: Any) -> Effects:
-        """Handle the end of a local process."""
         effects: Effects = []
         if self.waiting.pop(pid, 0):
             for name, waiting in list(self.watchers.items()):
@@ -385,7 +374,6 @@ class Names(msgspec.Struct):
         return effects
 
     def node_up(self, peer: str) -> Effects:
-        """Handle a new session: send the node our claims, and ask about the unconfirmed ones."""
         self.peers[peer] = None
         mine = tuple(
             SyncedClaim(name, pid, self.table[name][pid])
@@ -405,7 +393,6 @@ class Names(msgspec.Struct):
         return effects
 
     def node_down(self, peer: str) -> Effects:
-        """Handle the end of a session: forget the node's claims, and wait for no answer from it."""
         self.peers.pop(peer, None)
         effects = self._forget_peer(peer, ())
         for request in list(self.requests):
@@ -438,7 +425,6 @@ class Names(msgspec.Struct):
         return effects
 
     def message(self, sender: str, message: Message) -> Effects:
-        """Handle a message of another node's machine, as returned by ``read``."""
         match message:
             case Claim(request, registration):
                 return self._claimed(sender, request, registration)

@@ -26,7 +26,6 @@ class RateAlarm(msgspec.Struct):
     silent_until: float = float("-inf")
 
     def record(self, now: float) -> TooOften | None:
-        """Record an event at ``now``, in seconds; return the alarm if it is due."""
         recent = self.recent
         recent.append(now)
         while recent[0] <= now - self.seconds or len(recent) > self.limit + 1:

@@ -16,14 +16,12 @@ INSTEAD = {
 
 
 def check_ported(what: str, options: object) -> None:
-    """Raise ``UnknownOption`` for an option that only Elixir's Horde has."""
     for key, advice in INSTEAD.items():
         if is_mapping(options) and key in options:
             raise UnknownOption(f"{what} has no option {key!r}; {advice}")
 
 
 def check_members(members: object) -> None:
-    """Raise ``BadArgument`` unless the option ``members`` is "auto"."""
     if members != "auto":
         raise BadArgument(
             f"members={shown(members)}; expected 'auto', because every connected node that runs "

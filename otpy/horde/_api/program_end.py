@@ -20,7 +20,6 @@ from otpy.horde._routing.targets import Targets
 
 
 def register() -> None:
-    """Make this program wait for its durable servers before it exits."""
     SUBJECTS.append(lambda node: _WorkBeforeExit(node) if ROUTER in node.names.table else None)
 
 
@@ -53,7 +52,6 @@ class _WorkBeforeExit:
         return not has_stopped or bool(possible_hosts(node))
 
     def _save_changes(self) -> None:
-        """Find the servers with unsaved changes, and ask them to save."""
         # Keep waiting for the unsaved changes of an ended process while its horde runs, because a
         # successor will inherit them. A horde that stops reports such changes itself.
         loops = {

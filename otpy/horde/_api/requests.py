@@ -327,7 +327,6 @@ def is_process_of(me: Process, key: Key) -> bool:
 
 
 def check_stored(function: str, cls: type) -> None:
-    """Raise ``BadArgument`` for a class that does not use the horde's table."""
     if has_callbacks(cls):
         raise BadArgument(
             f"horde.{function}: {cls.__qualname__} has save_state, so otpy does not know its table"

@@ -52,7 +52,6 @@ class Callers:
             reply(caller, (False, "running" if entry.state == "running" else "restarting"))
 
     def abandon(self, key: Key) -> None:
-        """End a child because the caller of ``start_child`` has stopped waiting for it."""
         self.starts.pop(key, None)
         if self.new.pop(key, None) is None:
             self.children.terminate(key)
@@ -84,7 +83,6 @@ class Callers:
         return [key for key in requests if key in self.starts]
 
     def refuse_new(self) -> None:
-        """Refuse the pending ``start_child`` requests, because the supervisor is stopping."""
         for request in self.new.values():
             reply(request.caller, (False, "shutting_down"))
         self.new.clear()

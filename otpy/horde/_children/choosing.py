@@ -40,7 +40,6 @@ class Choosing:
         process.send_after(process.self_pid(), ("$kill", pid), CHOICE_TIMEOUT)
 
     def answers(self, down: Down) -> list[Answer]:
-        """Return the answers in the exit reason of a process that ``ask`` has started."""
         keys = self.batches.pop(down.ref)
         for key in keys:
             self.keys.pop(key, None)

@@ -85,7 +85,6 @@ class LocalChild:
         return None
 
     def wants_restart(self, reason: Any) -> bool:
-        """Return whether the child starts again after this exit reason."""
         return wants_restart(self.spec.restart, reason)
 
     @property
@@ -231,7 +230,6 @@ def local_child_of(proc: Process) -> LocalChild | None:
 
 
 def callback(loop: Any, name: str) -> Callable[[Any], Any] | None:
-    """Return the callback ``name`` of the server that ``loop`` runs, or None if it is undefined."""
     return None if loop is None else getattr(loop.module, name, None)
 
 

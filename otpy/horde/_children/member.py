@@ -65,13 +65,10 @@ class Member:
         return self.pid in self.children.leaving
 
     def members(self) -> list[Pid]:
-        """Return the reachable supervisors, including this one."""
         return self.liveness.members()
 
     def able(self) -> list[Pid]:
-        """Return the reachable supervisors that accept children."""
         return self.children.able(self.members())
 
     def first_owner(self, spec: bytes, able: list[Pid]) -> Pid | None:
-        """Return the supervisor that a built-in distribution chooses for a new child."""
         return self.children.best(spec, able, self.options.distribution == "least_loaded")

@@ -94,7 +94,6 @@ class Moves:
             move.why = new.why
 
     def pop(self, key: Key) -> Move | None:
-        """Forget the move of a child, if it has one."""
         self.waiting.pop(key, None)
         move = self.all.pop(key, None)
         if move is not None:
@@ -256,7 +255,6 @@ class Moves:
             self.kill(move)
 
     def kill(self, move: Move) -> None:
-        """Kill the child of a move, in whatever phase."""
         move.killed = True
         if move.phase not in ("asked", "stopping"):
             kill(move.local)

@@ -28,7 +28,6 @@ NO_PLACE = "no reachable node can take the child; add a node, or check max_child
 
 
 def counted(number: int) -> str:
-    """Return "1 child" or "2 children"."""
     return f"{number} {'child' if number == 1 else 'children'}"
 
 
@@ -57,12 +56,10 @@ class Reports:
         self.dropped_casts: DroppedCasts = []  # of the children that have stopped in order
 
     def lost(self, key: Key, why: str, level: int = logging.ERROR, dropped: int = 0) -> None:
-        """Add a child to the pending log line about lost state."""
         text = "has lost the state of %s, such as %s: " + why.replace("%", "%%")
         self.count(key, text, level, dropped)
 
     def killed(self, key: Key, dropped: int) -> None:
-        """Add a child to the pending log line about children that did not stop in time."""
         text = "has killed %s, such as %s: the child did not stop in time"
         self.count(key, text, logging.ERROR, dropped)
 
@@ -80,7 +77,6 @@ class Reports:
             self.dropped_casts.append((local.spec, casts))
 
     def flush_dropped_casts(self) -> None:
-        """Write the pending line about dropped casts."""
         dropped, self.dropped_casts = self.dropped_casts, []
         if dropped:
             report_dropped_casts(repr(self.name), dropped)
@@ -115,7 +111,6 @@ class Reports:
         self._check_failing(members, now)
 
     def check_quorum(self, liveness: Liveness) -> None:
-        """Report a horde that reaches too few nodes of its quorum."""
         if liveness.quorum is None or liveness.has_quorum():
             self.no_quorum.clear(f"{self.title} has its quorum again")
             return

@@ -92,7 +92,6 @@ class Running:
     recent: deque[float] = field(default_factory=deque[float])
 
     def report(self, outcome: Outcome, value: Any = None) -> None:
-        """Report to the parent what has become of the child."""
         process.send(self.parent, Report(self.local, outcome, value))
 
     def contest(self, name: ChildName, holder: Pid) -> None:
@@ -373,7 +372,6 @@ def _lost_name(local: LocalChild, reason: Any) -> ChildName | None:
 
 
 def kill_after(pid: Pid, seconds: float) -> bool:
-    """Kill a process unless it ends within ``seconds``; return whether it was killed."""
     return _exit_within(pid, process.monitor(pid), seconds) is None
 
 

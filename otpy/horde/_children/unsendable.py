@@ -25,5 +25,4 @@ def cause_and_advice(error: NotSendable) -> tuple[str, str]:
 
 
 def explained(error: NotSendable) -> str:
-    """Return the cause and the advice as one text."""
     return ". ".join(cause_and_advice(error))

@@ -108,7 +108,6 @@ def is_identity(key: object) -> TypeGuard[bytes]:
 
 
 def has_callbacks(cls: type) -> bool:
-    """Return whether a class saves its state with its own ``save_state`` callback."""
     return hasattr(cls, "save_state")
 
 

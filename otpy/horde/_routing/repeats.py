@@ -45,7 +45,6 @@ class Once(NamedTuple):
     given_up: bytes | None = None
 
     def sent(self) -> MethodCall:
-        """Return the ``MethodCall`` that carries this request to the server."""
         return MethodCall(OWNER, ONCE_ONLY, self._asdict(), [])
 
     @staticmethod
@@ -60,7 +59,6 @@ def is_refused_kind(error: NotHandled) -> bool:
 
 
 def word_of(reason: Any) -> Any:
-    """Return the first element of an exit reason that is a tuple, or else the whole reason."""
     return reason[0] if is_tuple(reason) and reason else reason
 
 
@@ -91,7 +89,6 @@ def repeating(call: Callable[[float | None], Any], timeout: float | None, nodes:
 
 
 def is_node_lost(reason: Any) -> bool:
-    """Return whether a call has failed because the server's node was lost."""
     return is_word(word_of(reason), "nodedown", "noconnection")
 
 

@@ -49,8 +49,6 @@ class _NoProcess(Exception):
 
 @dataclass(eq=False, repr=False)
 class KeyRequest:
-    """One request to a server whose pid must be found."""
-
     node: Node
     key: Key
     child: KeyedChild
@@ -67,7 +65,6 @@ class KeyRequest:
         router(self.node)
 
     def left(self) -> float | None:
-        """Return the seconds until the timeout."""
         return None if self.timeout is None else seconds_left(self.node, self.began, self.timeout)
 
     def stop(self, reason: Any, start: Start) -> None:

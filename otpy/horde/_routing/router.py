@@ -55,7 +55,6 @@ TICK = ("$tick",)
 
 
 def router(node: Node) -> Pid:
-    """Return the pid of a node's router, starting the router on first use."""
     if ROUTER not in node.names.table:
         # The hooks cannot wait for the router's ``init``, because a node that stops right after a
         # cast may stop before ``init`` has run.

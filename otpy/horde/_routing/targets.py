@@ -64,18 +64,14 @@ class Backlog:
 
     @property
     def length(self) -> int:
-        """The number of casts."""
         return len(self.unseen) + self.routed
 
     def trim_senders(self) -> None:
-        """Forget the senders of the casts that have been acknowledged or dropped."""
         for _ in range(len(self.senders) - self.length):
             self.senders.popleft()
 
 
 class Place(NamedTuple):
-    """The place of a cast in a backlog."""
-
     backlog: Backlog
     number: int
 
@@ -151,14 +147,12 @@ class Targets:
         return None
 
     def has_left(self, place: Place) -> bool:
-        """Return whether the cast at ``place`` has been acknowledged or dropped."""
         with self.lock:
             return place.number <= place.backlog.added - place.backlog.length
 
     # Methods that the router calls.
 
     def take_changed(self) -> dict[Backlog, None]:
-        """Return the backlogs that have new casts or losses."""
         with self.lock:
             changed, self.changed = self.changed, {}
         return changed
@@ -213,7 +207,6 @@ class Targets:
                     self.known.popitem(last=False)
 
     def forget(self, key: Key, child: KeyedChild) -> None:
-        """Remove a server's pid from the cache."""
         with self.lock:
             self.known.pop((key[0], child), None)
 
@@ -254,7 +247,6 @@ class Targets:
             node.delivery.put_message(ROUTER, ("$foreign", horde, {one.node for one in foreign}))
 
     def is_barred(self, horde: str, pid: Pid) -> bool:
-        """Return whether a process is on a node that must get no requests for a horde."""
         server = barred.get(pid.node) if (barred := self.barred.get(horde)) else None
         return server is not None and server.creation == pid.creation
 

@@ -104,12 +104,10 @@ _decode = msgspec.msgpack.Decoder(Facts).decode
 
 
 def written(entry: Entry, named: bytes | None) -> tuple[Any, ...]:
-    """Return the tuple that represents ``entry`` in the replicated map."""
     return (*msgspec.structs.astuple(entry)[:ENTRY_FIELDS], named, _encode(entry.facts))
 
 
 def read(value: Any) -> Entry | None:
-    """Decode a tuple from the replicated map, or return None if it is not a valid entry."""
     if not is_tuple(value):
         return None
     try:
@@ -141,7 +139,6 @@ def score(spec: bytes, node: str) -> bytes:
 
 
 def place(spec: bytes, members: Iterable[Pid]) -> Pid | None:
-    """Return the member with the highest ``score`` for a child, or None without members."""
     return max(members, key=lambda one: (score(spec, one.node), one), default=None)
 
 

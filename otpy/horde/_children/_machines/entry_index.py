@@ -82,7 +82,6 @@ class EntryIndex:
         return None if found is None else found[1]
 
     def is_listed(self, key: Key) -> bool:
-        """Return whether a child has an entry, and has not ended."""
         found = self.entries.get(key)
         return found is not None and found[1].state != "ended"
 
@@ -143,7 +142,6 @@ class EntryIndex:
     # Applying changes of the replicated map.
 
     def changed(self, keys: Iterable[Key]) -> None:
-        """Update the index for the ``keys`` that other nodes have changed in the map."""
         for key in keys:
             if not is_tuple(key):
                 self._read(key)
@@ -267,7 +265,6 @@ class EntryIndex:
                 self._remove(key)
 
     def forget_supervisor(self, pid: Pid) -> None:
-        """Remove an ended supervisor's records from the replicated map."""
         self.map.delete((LEAVING, pid))
         self.map.delete((LOST, pid))
         self.map.delete((GONE, pid))

@@ -209,7 +209,6 @@ class Children(EntryIndex):
         return entry if mine else None
 
     def started(self, key: Key, pid: Pid, names: tuple[bytes, ...] = ()) -> None:
-        """Record the pid and the names of a child that was started, or started again."""
         if (entry := self._mine(key)) is not None:
             facts = Facts(entry.facts.born, True, names)
             self.here[key] = replace(entry, state="running", pid=pid, data=None, facts=facts)
@@ -239,7 +238,6 @@ class Children(EntryIndex):
         self._put(key, Entry(b"", epoch, self.me, "ended", None, data, (), facts))
 
     def gave_up(self, key: Key, data: bytes | None, failure: str) -> None:
-        """Record that a child failed too often."""
         self.stopped(key)
         if (entry := self._mine(key)) is not None:
             facts = replace(entry.facts, failure=failure, kept=entry.data)
@@ -295,12 +293,10 @@ class Children(EntryIndex):
             self._put(key, replace(entry, epoch=entry.epoch + 1, declined=declined))
 
     def stopped(self, key: Key) -> None:
-        """Record that a child has been stopped, or that its process was lost."""
         for table in (self.local, self.here, self.inherited, self.wanted_on):
             table.pop(key, None)
 
     def stays(self, key: Key) -> None:
-        """Record that a child has refused to move, and keeps running on this node."""
         self.wanted_on.pop(key, None)
         if key in self.local:
             self.local[key] = False
@@ -332,7 +328,6 @@ class Children(EntryIndex):
     # Choosing the owner of a child.
 
     def candidates(self, entry: Entry, able: Iterable[Pid]) -> list[Pid]:
-        """Return the ``able`` supervisors that have room for a child and have not declined it."""
         return [one for one in able if one not in entry.declined and self._spare(one) > 0]
 
     def _spare(self, supervisor: Pid) -> float:

@@ -31,7 +31,6 @@ class Candidate:
 
     @property
     def status(self) -> Status:
-        """Whether the other server may be a member, given both verdicts."""
         if "other" in (self.found, self.told):
             return "foreign"
         return "waiting" if self.found == "pending" else "admitted"
@@ -49,12 +48,10 @@ class Admission:
         return one if one is not None and one.pid == pid else None
 
     def status(self, pid: Pid) -> Status | None:
-        """Return whether a server may be a member; None if there is no record of it."""
         one = self.candidate(pid)
         return None if one is None else one.status
 
     def present(self, *statuses: Status) -> list[Pid]:
-        """Return the servers within reach that have one of these statuses."""
         return [x.pid for x in self.candidates.values() if x.is_present and x.status in statuses]
 
     def met(self, pid: Pid) -> Candidate | None:
@@ -78,12 +75,10 @@ class Admission:
         return True
 
     def told(self, pid: Pid, verdict: Verdict) -> None:
-        """Handle the verdict of another server about this one."""
         if (one := self.candidate(pid)) is not None:
             one.told = verdict
 
     def lost(self, pid: Pid) -> None:
-        """Handle the end of a server, or the loss of its node."""
         if (one := self.candidate(pid)) is not None:
             one.is_present = False
         absent = [node for node, one in self.candidates.items() if not one.is_present]

@@ -84,7 +84,6 @@ class Liveness:
         return "stop" if now - self.without_quorum >= self.takeover_after else "keep"
 
     def must_kill(self, now: float) -> bool:
-        """Return whether the quorum has been missing for so long that children must be killed."""
         since = self.without_quorum
         return since is not None and now - since >= self.takeover_after + CHILDREN_TIMEOUT
 

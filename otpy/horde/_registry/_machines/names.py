@@ -135,7 +135,6 @@ class Names:
         return None
 
     def unregister(self, key: Key, pid: Pid) -> bool:
-        """Remove a key of a process; return whether the process had it."""
         record = self.records.get(key)
         if record is None or record[0] != pid:
             return False
@@ -149,7 +148,6 @@ class Names:
         self.map.delete(key, [one for one in records if one.value[0] == pid])
 
     def update(self, key: Key, pid: Pid, value: Any) -> bool:
-        """Replace the value of a process's key; return whether the process has the key."""
         record = self.records.get(key)
         if record is None or record[0] != pid:
             return False
@@ -157,12 +155,10 @@ class Names:
         return True
 
     def pid_down(self, pid: Pid) -> None:
-        """Remove the keys of a process of this node that has ended."""
         for key in self.keys_of(pid):
             self.unregister(key, pid)
 
     def keys_of(self, pid: Pid) -> list[Key]:
-        """Return the keys of a process of any node."""
         return list(self._keys(pid))
 
     def _keys(self, pid: Pid) -> "Keys":
@@ -177,14 +173,12 @@ class Names:
         self.map.put((META, key), self.meta[key])
 
     def delete_meta(self, key: Key) -> None:
-        """Remove metadata, if there is any."""
         self.map.delete((META, key))
         self.meta.pop(key, None)
 
     # Changes from other nodes.
 
     def changed(self, keys: list[Key]) -> None:
-        """Update the table for the ``keys`` that other nodes have changed in the map."""
         for key in dict.fromkeys(keys):
             if not (is_tuple(key) and len(key) == 2):
                 self._record_changed(key)
@@ -249,7 +243,6 @@ class Names:
         self._record_changed(key)
 
     def remove(self, gone: Callable[[Pid], bool]) -> None:
-        """Remove the records of processes that have ended with their node."""
         found = [
             (key, one.value[0])
             for key, versions in self.map.entries.items()

@@ -107,13 +107,11 @@ class Other:
     given: int = 0  # the shards that this supervisor has granted to the peer
 
     def keep_only(self, shards: int) -> None:
-        """Forget the peer's grants and servers outside ``shards``."""
         if self.granted & ~shards:
             self.granted &= shards
             self.keys = dict.fromkeys(_within(shards, self.keys))
 
     def start_over(self) -> None:
-        """Forget all answers of the peer, so that it is sent a new claim."""
         self.inbox.clear()
         self.granted = 0
         self.asked = 0
@@ -158,7 +156,6 @@ class Directory:
         self.count = 0  # the number of the latest claim
 
     def owner(self, identity: bytes) -> Pid | None:
-        """Return the owner of a key's shard."""
         owners = self.owners
         return owners[shard_of(identity)] if owners else None
 
@@ -174,7 +171,6 @@ class Directory:
         return now < self.valid_until and bool(self.ready >> shard_of(identity) & 1)
 
     def awaited(self, identity: bytes) -> list[Pid]:
-        """Return the supervisors that have yet to grant the shard of a key."""
         shard = shard_of(identity)
         return [pid for pid, other in self.others.items() if not other.granted >> shard & 1]
 

@@ -111,12 +111,10 @@ class Route:
 
     @property
     def has_casts(self) -> bool:
-        """True while a cast is unacknowledged."""
         return bool(self.queued or self.sent)
 
     @property
     def length(self) -> int:
-        """The number of unacknowledged casts."""
         return len(self.queued) + len(self.sent)
 
 
@@ -215,7 +213,6 @@ class Routes:
     # Requests from the processes of this node.
 
     def cast(self, key: Key, child: Any, body: bytes, now: float) -> Effects:
-        """Queue a cast."""
         route = self._route(key, child)
         count = 0
         self.count += 1
@@ -269,7 +266,6 @@ class Routes:
     # Answers to ``Locate``.
 
     def located(self, route: Route, pid: Pid, now: float) -> Effects:
-        """Connect to the process that was found."""
         self._answered(route, None)
         effects: Effects = []
         if route.in_doubt and route.last is not None and route.last.pid != pid:
@@ -279,7 +275,6 @@ class Routes:
         return [*effects, Watch(route, target), *self._greet(route, now)]
 
     def absent(self, route: Route, now: float) -> Effects:
-        """Handle the answer that the server is not running and was not started."""
         self._answered(route, None)
         if route.has_casts:
             # The casts will create the server, so the callers go on waiting behind them.
@@ -290,7 +285,6 @@ class Routes:
         return effects + self._advance(route, now)
 
     def pending(self, route: Route, cause: str, now: float) -> Effects:
-        """Handle the answer that the server is still starting or moving."""
         self._answered(route, cause)
         return self._advance(route, now)
 
@@ -309,7 +303,6 @@ class Routes:
         return effects + self._advance(route, now)
 
     def elsewhere(self, route: Route, cause: str | None, now: float) -> Effects:
-        """Handle the answer that another node must be asked."""
         assert route.asked is not None
         route.tried.append(route.asked)
         route.asked = None
@@ -370,7 +363,6 @@ class Routes:
     # Timeouts and retries.
 
     def tick(self, wanted: Callable[[Any], bool], now: float) -> Effects:
-        """Run the retries that are due, and forget callers for which ``wanted`` returns False."""
         effects: Effects = []
         for route in list(self.busy):
             route.waiters = [one for one in route.waiters if wanted(one.caller)]

@@ -33,7 +33,6 @@ TICK_INTERVAL_PER_KEY = 0.0002
 
 
 def tick_interval(keys: int) -> float:
-    """Return the seconds until the next check, if requests wait for ``keys`` servers."""
     return TICK_INTERVAL + keys * TICK_INTERVAL_PER_KEY
 
 
