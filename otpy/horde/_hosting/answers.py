@@ -159,10 +159,7 @@ class Answers:
         self.askers.answer(identity, crashed, lambda x: x.start == "deletion" and x.has_had_start)
 
     def _check_shard(self, identity: bytes) -> str:
-        """Start a key that has no process here, or refer its askers to the responsible node.
-
-        Return why the remaining askers must wait. No entry places the key on another node.
-        """
+        """Start a key that has no process or entry, or refer its askers to another node."""
         horde = self.horde
         directory = horde.directory
         is_resting = identity in horde.resting
@@ -235,11 +232,7 @@ class Answers:
 
 
 def _add(horde: LocalHorde, identity: bytes, reason: Reason) -> None:
-    """Start a key by adding its entry to the replicated map.
-
-    This runs in a helper process, whose exit reason carries the answer for the askers, or None if
-    the key has started.
-    """
+    """Add a key's entry. The exit reason has the askers' answer, or None after a start."""
     answer: Answer | None = None
     try:
         # Only a request may create a key that has no row yet. Check that here, because a process

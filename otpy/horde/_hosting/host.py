@@ -383,11 +383,7 @@ class KeyHost:
             self.horde.directory.contested[identity] = None
 
     def wake(self, identity: bytes) -> None:
-        """Start a key that has moved here and has no process yet.
-
-        If the key needs an entry, or this node cannot read it, add an entry instead, so that the
-        horde chooses a node.
-        """
+        """Start a resting key. If it needs an entry or is unreadable, the horde chooses a node."""
         moved = self.resting[identity]
         has_stopped = moved.origin is not None and moved.origin[1] != "node_lost"
         if not self.horde.needs_entries:

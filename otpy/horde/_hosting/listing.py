@@ -89,10 +89,7 @@ def keys_everywhere(node: Node, found: LocalHorde, with_pids: bool) -> list[Grou
 
 
 def list_hordes(node: Node, own: bool) -> Iterator[dict[str, Any]]:
-    """Yield this node's hordes with their members, for inspection tools.
-
-    ``own`` asks only for what this node leads. A horde has no leader, so nothing is yielded then.
-    """
+    """Describe this node's hordes. A horde has no leader, so ``own`` selects none."""
     for name, horde in [] if own else list(node.own(Hordes).by_name.items()):
         states = [entry.state for _, entry in list(horde.children.entries.values())]
         yield item(

@@ -43,10 +43,7 @@ class Prover:
         self.pause = 0.0
 
     def run(self, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
-        """Compare the two databases until they match, and pass each result to ``report``.
-
-        Return when the horde server of either node has ended or is out of reach.
-        """
+        """Compare the two databases until they match, or until either horde server is gone."""
         process.monitor(self.queue.server)
         process.monitor(self.other)
         while verdict != "same":  # keep trying: a failover can make one database look like two

@@ -213,11 +213,7 @@ class Waker:
             self._read_rows(queue, ended)
 
     def _read_rows(self, queue: TableQueue, has_waited: dict[bytes, bool]) -> None:
-        """Read and handle the rows of particular keys.
-
-        ``has_waited`` maps each identity to whether the key was in this node's task queues when it
-        stopped.
-        """
+        """Handle the rows of some keys. ``has_waited`` has the flags of ``ended``."""
         for part in batched(has_waited, PAGE, strict=False):
             until = self.clock.wall() + POLL_INTERVAL
             page: list[Due] = queue.query(methodcaller("due_among", until, part))

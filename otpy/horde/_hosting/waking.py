@@ -55,10 +55,7 @@ START = Plan((), -inf)
 
 
 def plan_of(names: RowNames, until: float, due: Due, row: StateRow | StoreError | None) -> Plan:
-    """Work out what a due row waits for.
-
-    An unreadable row gets the plan ``START``, because starting its key reports the error.
-    """
+    """Return ``START`` for an unreadable row, because starting its key reports the error."""
     if not isinstance(row, StateRow) or not row.state.startswith(BEGINNING):
         return START
     if (cls := names.class_of(name_in(due.identity), due.marks)) is None:
@@ -119,10 +116,7 @@ class Waking:
         return self.is_unread if self.plan is None else -inf < self.plan.wakes_at <= until
 
     def update(self, due: Due) -> bool:
-        """Update this record from a new read of the row; return False if it must be replaced.
-
-        That is the case when the key has made progress since the last read.
-        """
+        """Take in a new read of the row; return False if the key has made progress."""
         has_changed = due.tag != self.due.tag
         if due.alarm != self.due.alarm or (has_changed and self.plan not in (None, START)):
             return False

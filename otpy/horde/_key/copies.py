@@ -17,10 +17,7 @@ from otpy.terms.values import type_of
 
 
 def copy_of_request(cls: type, request: Any) -> Any:
-    """Copy a request for a key of ``cls``.
-
-    If one argument cannot be copied, the other arguments still are.
-    """
+    """Copy a request. If one argument cannot be copied, the others still are."""
     if type(request) is not MethodCall:
         return copied(request, cls.__module__)
     # A request with an id is wrapped, and only the inner request is mutable.
@@ -36,10 +33,7 @@ def copy_of_request(cls: type, request: Any) -> Any:
 
 
 def copy_plain_call(proc: Process, cls: type, call: Call) -> None:
-    """Copy the request of a local call that was sent directly to the key's pid.
-
-    Calls from processes that the key itself has started are not copied.
-    """
+    """Copy a local call to the key's pid, unless the key itself has started the caller."""
     caller = proc.node.procs.get(call.from_.pid)
     if caller is not None and proc.pid not in (*caller.callers, *caller.ancestors):
         call.request = copy_of_request(cls, call.request)

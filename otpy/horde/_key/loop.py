@@ -507,10 +507,7 @@ class KeyLoop(ChildLoop):
         self.is_quick = False
 
     def overflow(self) -> None:
-        """Apply ``overflow="exit"`` because a router holds too many casts for this key.
-
-        A process that is about to move is spared.
-        """
+        """Apply ``overflow="exit"`` because a router holds too many casts for this key."""
         limit = self.proc.limit
         if limit is not None and limit.overflow == "exit" and not self.life.is_moving:
             limit.end()

@@ -78,10 +78,7 @@ class KeyReceipts:
         return is_outdated
 
     def admit(self, from_: From, once: Once) -> None:
-        """Answer a repeated or refused request, or add a new request to ``open`` for handling.
-
-        This may wait for the database.
-        """
+        """Answer a repeated or refused request, or add a new one to ``open``. This may wait."""
         try:
             self._tidy()
             receipt = self._find(once.id)
@@ -198,10 +195,7 @@ def _ids_in(messages: Iterable[Any]) -> list[str]:
 
 @contextmanager
 def _declining() -> Generator[None]:
-    """Turn the archive's ``Refused`` into a ``StoreError``, which fails only one request.
-
-    ``Refused`` itself would be taken for a refused save, and would end the process.
-    """
+    """Fail only one request, because ``Refused`` would be taken for a refused save."""
     try:
         yield
     except Refused as error:

@@ -39,17 +39,10 @@ class Saving:
 
     @property
     def records_each_message(self) -> bool:
-        """True if a snapshot follows each message.
-
-        With ``save_state`` and a ``save_interval``, the snapshot is taken only when a save is due.
-        """
         return self.store.is_table or self.life.saves != "interval"
 
     def resume(self, knowledge: tuple[Any, ...]) -> None:
-        """Skip the load by using what the previous process knew about the stored state.
-
-        ``knowledge`` comes from the hand-off. It is ignored if it is about another store.
-        """
+        """Skip the load, unless the ``knowledge`` of the hand-off is about another store."""
         if (resumed := self.store.resume(knowledge)) is not None:
             self.life.found_row(resumed.alarm, resumed.books)
             for state in resumed.earlier_states:
@@ -72,10 +65,7 @@ class Saving:
         return self.life.record(data, digest)
 
     def detach(self) -> bool:
-        """Copy the held replies of the latest snapshot.
-
-        Return whether that snapshot and its replies are safe from changes by later messages.
-        """
+        """Copy the latest held replies; return whether later messages can change nothing held."""
         last = self.life.gate.unsaved[-1]
         shared = [x for x in last.waiters if isinstance(x, HeldReply) and not x.detach()]
         return last.data is not None and not shared

@@ -164,10 +164,7 @@ class UnhandledMessages:
         self._find_unrecorded()  # do this before ``terminate`` can take messages from the mailbox
 
     def await_posted(self) -> None:
-        """Wait until messages from other threads have reached the mailbox of a green process.
-
-        The key's process calls this.
-        """
+        """In the key's green process, wait for the messages from other threads to arrive."""
         sched = self.proc.sched
         if sched is not None and sched.has_posts:
             wait_until(self.proc, partial(sched.post, None))

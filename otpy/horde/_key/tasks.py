@@ -127,10 +127,7 @@ class KeyTasks:
     # Attempts to run a function or to send saved requests.
 
     def _begin(self, wall: float) -> list[str]:
-        """Begin the due tasks that the node's limits allow, and queue the rest.
-
-        Return the ids of the tasks whose outcome is to be passed to ``then`` or ``on_error``.
-        """
+        """Begin or queue the due tasks; return the ids of those whose outcome is due."""
         room = self.task_runner.room
         key = self.loop.local.identity
         due = [
@@ -278,10 +275,7 @@ class KeyTasks:
             self.loop.stop(DELETED, None)
 
     def obey(self, command: str, id_: str) -> bool | str:
-        """Retry, discard or fail a task for an operator.
-
-        Return True if that was done, False if the task is unknown, or the reason for a refusal.
-        """
+        """Return True if the command was carried out, False for an unknown task, or a refusal."""
         if (task := self.life.books.tasks.get(id_)) is None:
             return False
         if command == "fail" and self.task_runner.has_orphan(id_):

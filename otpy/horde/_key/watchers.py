@@ -208,10 +208,7 @@ def _group(seen: Seen) -> tuple[Any, ...]:
 
 
 def _have_one_writer(tag: str | None, own_tag: str) -> bool:
-    """Return whether one process wrote both tags.
-
-    Each process counts up from a random number, so its tags share their first digits.
-    """
+    """Compare the first digits, because each process counts up from a random number."""
     return tag is not None and tag[:16] == own_tag[:16]
 
 

@@ -35,10 +35,7 @@ class Expression(NamedTuple):
 
 
 class Model:
-    """A table that is known only by its name. This is also the base class of the other models.
-
-    Wherever a method takes ``backend``, pass the result of ``Model.backend``.
-    """
+    """A table that is known only by its name. This is also the base class of the other models."""
 
     fields: Mapping[str, Any] = {}  # the library's description of each column
     counter: str | None = None  # the column in which an ORM counts the versions of a row
@@ -154,10 +151,7 @@ class DjangoModel(Model):
         return _as_in_session(value, backend) if backend.vendor == "postgresql" else value
 
     def _check_placeholder(self, field: Any, value: Any, backend: Any) -> None:
-        """Raise ``TypeError`` for a field that converts its values in SQL.
-
-        otpy does not run that SQL, so a field that encrypts in SQL would store plain text.
-        """
+        """Refuse a field that converts in SQL, because an encrypting one would store plain text."""
         older = getattr(field, "get_placeholder", None)
         if (find := getattr(field, "get_placeholder_sql", older)) is None:
             return

@@ -34,10 +34,7 @@ class UserTable:
     """
 
     def __init__(self, row: Row, vendor: Vendor | None, ask: Ask) -> None:
-        """Look the table up in the database.
-
-        Raises ``StoreError``, or ``BadArgument`` if the table is missing or unsuitable.
-        """
+        """Raises ``StoreError``, or ``BadArgument`` if the table is missing or unsuitable."""
         self.function = row._function
         self.model = model = row._model
         self.vendor = vendor

@@ -186,10 +186,7 @@ def rows_of_keys(names: RowNames, table: Table, keys: list[Any]) -> Rows:
 
 
 def _shown(names: RowNames, table: Table, rows: Rows, cls: type | None) -> Rows:
-    """Filter ``rows``, which share a class name, down to those that a server would load.
-
-    The server's class is ``cls`` if given, and otherwise the class to which each row belongs.
-    """
+    """Return those of ``rows``, which share a class name, that a server would load."""
     by_class: dict[type, list[bytes]] = {}
     for row in map(Columns._make, rows):
         if _intact(row.identity, row.id) and (owner := cls or row.owner(names)) is not None:

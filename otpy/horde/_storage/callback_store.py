@@ -136,10 +136,6 @@ class CallbackStore(Store):
         return is_saved
 
     def _read_after(self, failure: StoreError) -> Found:
-        """Read the store after a failed save, and return its state and version if they are newer.
-
-        Raises ``Rejected`` if they are not newer, and ``failure`` if the store cannot be read.
-        """
         try:
             found = self._read()
         except StoreError:

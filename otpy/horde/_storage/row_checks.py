@@ -66,10 +66,6 @@ class RowChecks:
         return self.node.router is not None and (is_frozen or since < self.cut_off_at)
 
     def tags(self, ids: list[str]) -> list[str | None]:
-        """Return the tag of each row in ``ids``, with None for a missing row.
-
-        Raises ``StoreError``.
-        """
         queue = self.queue
         if self.failed_after == queue.client.answers:
             raise StoreError("the database has not answered since the last failed query")

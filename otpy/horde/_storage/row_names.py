@@ -82,10 +82,6 @@ class ClassNames(NamedTuple):
         return self.present in self.declared
 
     def owns(self, name: str, marks: frozenset[str]) -> bool:
-        """Return whether a row that was saved under the class name ``name`` belongs to this class.
-
-        For a ``__main__`` name, ``marks`` are the digests that identify the script's file.
-        """
         if name not in self.names:
             return False
         if not is_of_script(name) or name in self.declared:
@@ -188,10 +184,7 @@ class RowNames:
         return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())
 
     def body(self, cls: type, identity: bytes, row: StateRow) -> Body:
-        """Return a row's contents, with class names translated to those of this program.
-
-        Raises ``DecodeError``.
-        """
+        """Return a row's contents with the class names of this program. Raises ``DecodeError``."""
         modules = {one: "__main__" for one in self.script if one not in sys.modules}
         modules |= dict.fromkeys(self._file_of(cls), cls.__module__)
         if b"_main__:" in row.state:
@@ -223,10 +216,7 @@ class RowNames:
         return [module_name("__main__"), *found] if marks & marks_of(*self.script) else found
 
     def class_of(self, name: str, marks: frozenset[str]) -> type | None:
-        """Return the loaded class of a row that was saved under the class name ``name``, or None.
-
-        For a ``__main__`` name, ``marks`` are the digests that identify the script's file.
-        """
+        """Return the loaded class that owns the rows with this class name and these marks."""
         module, _, qualname = name.partition(":")
 
         def modules() -> Iterator[str]:
@@ -258,10 +248,7 @@ class RowNames:
     # Database queries, which run in a worker of the ``TableQueue``.
 
     def keys(self, table: Table, cls: type, after: bytes | None, limit: int) -> list[bytes]:
-        """Return a page of the identities of a class's servers, with this program's class name.
-
-        The listing goes through the names of the class one after another.
-        """
+        """Return a page of a class's identities under all its names, renamed to the first."""
         names = self.of(cls).names
         first = names[0] if after is None else self._name_of_cursor(table, cls, after)
         cursor = None if after is None else renamed(after, first)
@@ -278,10 +265,7 @@ class RowNames:
         return keys
 
     def used(self, table: Table, cls: type, page: list[bytes]) -> list[bytes]:
-        """Return the identities in ``page`` whose rows a server of ``cls`` would load.
-
-        All identities in ``page`` have the same class name.
-        """
+        """Return the identities in ``page``, which share a class name, that a server would load."""
         own = self.of(cls).names[0]
         if not page or name_in(page[0]) == own:
             return page

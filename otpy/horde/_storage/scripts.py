@@ -65,11 +65,6 @@ def scripts_with(marks: frozenset[str]) -> list[str]:
 
 
 def tag_suffix(owner: frozenset[str], writer: frozenset[str]) -> str:
-    """Return the end of a row's tag, which says which script files ``__main__`` stands for.
-
-    ``owner`` identifies the file of the server's class, and ``writer`` the script that saves the
-    row.
-    """
     return f"-{''.join(sorted(owner))}-{''.join(sorted(writer))}" if owner or writer else ""
 
 

@@ -69,10 +69,7 @@ class StoredKey:
 def stored_key(
     names: RowNames, columns: Columns, cls: type | None, with_state: bool = True
 ) -> StoredKey:
-    """Decode a row.
-
-    ``cls`` is the row's class, or None if the class is not loaded. Raises ``RowRefused``.
-    """
+    """Decode a row. ``cls`` is None if its class is not loaded. Raises ``RowRefused``."""
     key = key_in(columns)
     body = body_in(names, columns, cls)
     try:
@@ -122,10 +119,6 @@ def _status(task: Task) -> Status:
 
 
 def class_in(names: RowNames, columns: Columns) -> Any:
-    """Return the class of a row.
-
-    Raises ``RowRefused`` if the row is damaged, or if no class on this node uses the row.
-    """
     if (cls := columns.owner(names)) is not None:
         return cls
     _part_of_identity(columns, 1)  # raises if the class name is damaged or unknown

@@ -44,10 +44,6 @@ def request_ids(table: Table, identities: Sequence[bytes]) -> list[list[str] | N
 
 
 def first_troubled(table: Table) -> Trouble | None:
-    """Return an example and a count of the failed or stuck tasks, or None if there are none.
-
-    Only a limited number of rows is read, so the count may be a lower bound.
-    """
     with table._request() as sql:
         found = sql.ask(
             f"SELECT id FROM otpy_keys {sql.by_alarm} WHERE horde_id = :horde AND "

@@ -294,10 +294,7 @@ class Workers:
                 lane.client.answers += 1
 
     def _also_failed(self, lane: Lane, error: StoreError, is_database_gone: bool) -> list[Job]:
-        """Return the waiting jobs that share the fate of a failed batch.
-
-        If the database is gone, the hordes do not each have to wait for a timeout of their own.
-        """
+        """Return the waiting jobs that fail too, so that each need not wait for a timeout."""
         now = self.node.clock.now()
         with self.lock:
             lanes = [] if lane.kind == "query" else [lane]

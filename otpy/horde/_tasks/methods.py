@@ -68,10 +68,7 @@ def why_unknown(cls: Server, request: MethodCall) -> str | None:
 
 
 def request_with(cls: Server, saved: bytes, outcome: Any) -> MethodCall:
-    """Decode a saved ``then`` or ``on_error`` request, and fill in the task's outcome.
-
-    Raises ``DecodeError`` if the class no longer has a matching method.
-    """
+    """Decode ``then`` or ``on_error``, and fill in the outcome. Raises ``DecodeError``."""
     parts: tuple[MethodCall, str | None] = decode_exact(saved)
     request, parameter = parts
     if (why := why_unknown(cls, request)) is not None:

@@ -63,10 +63,7 @@ class KeyRecords:
         self.packed_bytes = 0
 
     def changed(self, keys: Iterable[Key]) -> list[Key]:
-        """Update the index for map keys that other nodes have changed.
-
-        Return the map keys that are not about parcels, active keys or timed keys.
-        """
+        """Follow other nodes' changes to the map; return the map keys that are not records."""
         others: list[Key] = []
         for key in keys:
             if not is_tuple(key) or key[0] not in (PARCEL, ACTIVE, TIMED):

@@ -350,10 +350,7 @@ class SavedLife(Life):
     def begin_attempt(
         self, data: bytes | None, digest: bytes | None, wall: float, draw: float
     ) -> Waiters:
-        """Begin an attempt to fire the alarm, by taking a snapshot with the time of the retry.
-
-        ``draw`` is a random number from 0 to 1, which varies the pause before the retry.
-        """
+        """Take a snapshot with the time of the alarm's retry. ``draw`` is random, from 0 to 1."""
         attempts = self.alarm.failures + 1
         self.attempt = Attempt(self.alarm.at)
         self.alarm = Alarm(wall + ALARM_PAUSES.pause(attempts, draw), attempts)

@@ -84,10 +84,7 @@ class Gate:
             self.unsaved.append(new)
 
     def enter(self, waiters: Waiters) -> Waiters:
-        """Hold ``waiters`` back until the latest snapshot is saved.
-
-        If everything is saved already, return them for immediate release.
-        """
+        """Hold ``waiters`` back until the latest snapshot is saved, or return them if it is."""
         if not self.unsaved:
             return waiters
         self.unsaved[-1].waiters += waiters
