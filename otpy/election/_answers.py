@@ -1,20 +1,15 @@
-"""What a ``Store`` answers. Stores import these classes from ``store.py``.
-
-They have a file of their own because the pure machine reads them.
-"""
+"""What a ``Store`` answers. These are not in ``store.py``, because the pure machine reads them."""
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 if TYPE_CHECKING:
     from otpy.election._fence.mark import Fence
     from otpy.global_._base_lease import Lease
 
-S = TypeVar("S")
-
 
 @dataclass(frozen=True, slots=True)
-class Acquired(Generic[S]):
+class Acquired[S]:
     """The candidate is the holder: the store has shown it as such after the key was taken.
 
     ``sent`` is the time just before the request from which the store counts the ttl. ``token`` is
@@ -30,7 +25,7 @@ class Acquired(Generic[S]):
 
 
 @dataclass(frozen=True, slots=True)
-class Taken(Generic[S]):
+class Taken[S]:
     """Another candidate is the holder. ``acquire`` must be called again within ``again`` seconds.
 
     That is when the key may be free, or when the session must be kept alive. With ``token``,
@@ -43,24 +38,24 @@ class Taken(Generic[S]):
 
 
 @dataclass(frozen=True, slots=True)
-class Undecided(Taken[S]):
+class Undecided[S](Taken[S]):
     """The candidate must wait as after ``Taken``, although no holder is known."""
 
 
 @dataclass(frozen=True, slots=True)
-class Delayed(Taken[S]):
+class Delayed[S](Taken[S]):
     """Like ``Taken``, but nobody is the holder: the store waits for a term that it has lost."""
 
 
 @dataclass(frozen=True, slots=True)
-class Blocked(Taken[S]):
+class Blocked[S](Taken[S]):
     """Like ``Taken``, but the candidate waits because a former leader's transaction is open."""
 
     cause: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Unrenewed(Taken[S]):
+class Unrenewed[S](Taken[S]):
     """Like ``Taken``, but nobody renews the term, which ends only in ``seconds_left``."""
 
     seconds_left: float = 0.0
@@ -79,3 +74,11 @@ class Holder:
 
     candidate: str
     token: int | None
+
+
+class Row(NamedTuple):
+    """A key whose time is not up. ``candidate`` is empty while the store waits for a lost term."""
+
+    candidate: str
+    token: int
+    seconds_left: float

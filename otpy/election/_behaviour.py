@@ -37,6 +37,7 @@ from otpy.election._elector import (
     Elections,
     Elector,
     Follows,
+    FormerTerm,
     FromElector,
     Leads,
     LostTerm,
@@ -44,7 +45,6 @@ from otpy.election._elector import (
     Options,
     Refused,
 )
-from otpy.election._fence.followers import FormerTerm
 from otpy.election._messages import (
     CheckHolder,
     EndTerm,
@@ -148,7 +148,8 @@ class LeaderLoop(Loop):
         if kind is tuple and self.elector is not None and self._conflict(item):
             process.send(self.elector, CheckHolder())
             return None
-        if (kind is Call or kind is TracedCall) and self._is_for_another(item.from_.tag):
+        is_for_leader = (kind is Call or kind is TracedCall) and self._is_for_leader(item.from_.tag)
+        if is_for_leader and not (self.lease and self.lease.valid()):
             decline(self.proc, item.from_, "not_leader")
             return None
         if kind is Exit and not (self.proc.trap_exit or self.of_parent(item)):
@@ -206,10 +207,6 @@ class LeaderLoop(Loop):
         kind = election._otpy_kind
         kind += "".join(f" {getattr(election, x)}" for x in NAMESPACES if hasattr(election, x))
         return [*super().runs_as(), (kind, redacted(str(name_text(election.name))))]
-
-    def _is_for_another(self, tag: int) -> bool:
-        """Return whether a call is meant for the leader, and this process does not lead now."""
-        return self._is_for_leader(tag) and not (self.lease and self.lease.valid())
 
     def _is_for_leader(self, tag: int) -> bool:
         """Return whether a call goes to the next leader if this process declines it."""
@@ -355,18 +352,17 @@ class LeaderLoop(Loop):
         if isinstance(result, Stop):
             self.stop(result.reason, item)
         proc, term = self.proc, self.proc.term
-        if isinstance(term, ElectedTerm) and term.holder is proc:
-            term.has_surrendered = True
-            self.former = FormerTerm(term) if term.is_leadership and term.fence else None
-            ORIGIN.set(Origin(proc))
-        else:
+        done = partial(_notify_of_surrender, proc.node, item.elector, self.term)
+        if not (isinstance(term, ElectedTerm) and term.holder is proc):
             # This process has never led. Any term that it runs in belongs to another process, and
             # must not be closed here.
-            term = None
-        done = partial(_notify_of_surrender, proc.node, item.elector, self.term)
-        if term is None or not term.close():
-            if term is not None:
-                term.is_released = True
+            done()
+            return
+        term.has_surrendered = True
+        self.former = FormerTerm(term) if term.is_leadership and term.fence else None
+        ORIGIN.set(Origin(proc))
+        if not term.close():
+            term.is_released = True
             done()
             return
         # A follower must not take the end of its tasks for a failure, and start them again.
@@ -504,13 +500,11 @@ class Leader(GenServer[S], Generic[S]):
     ) -> None:
         stall_limit = options.pop("stall_limit", None)
         super().__init_subclass__(every=every, **options)
-        if election is not None:
-            given: object = election
-            if not isinstance(given, (StoreElection, Global)):
-                raise BadArgument(
-                    f"class {cls.__name__}: election={shown(election)}; expected an election such "
-                    'as election.in_database("name", url) or Global("name")'
-                )
+        if not isinstance(election, OPTION_TYPES["election"]):
+            raise BadArgument(
+                f"class {cls.__name__}: election={shown(election)}; expected an election such "
+                'as election.in_database("name", url) or Global("name")'
+            )
         if candidate is not None:
             check_flag(f"class {cls.__name__}: candidate", candidate)
         if stall_limit is not None:
@@ -560,7 +554,9 @@ class Leader(GenServer[S], Generic[S]):
 
 def store_election(election: Election) -> StoreElection:
     """Return the election as its elector uses it."""
-    return GlobalElection.of(election) if isinstance(election, Global) else election
+    if isinstance(election, Global):
+        return GlobalElection(election.name, election.quorum)
+    return election
 
 
 def leader(election: Election | type[Leader[Any]], timeout: Seconds = 5.0) -> Pid | str | None:

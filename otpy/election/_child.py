@@ -178,8 +178,11 @@ class ChildCandidate(Leader[Child], InternalServer[Child], hide_state=True):
             for child, reason in _children.stop_children([state], dropped):
                 _children.report(child, "shutdown_error", reason, "shut down abnormally")
             state.pid = None
-            if dropped:
-                _account_for(dropped)
+            me = current()
+            if dropped and me.ending.phase == "asked":  # the candidate's supervisor counts them
+                me.node.counts.keep_dropped(me.pid, Dropped(casts=dropped[0][1]))
+            elif dropped:
+                _children.report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: From, state: Child, /) -> Any:
         me = current()
@@ -216,15 +219,6 @@ class ChildCandidate(Leader[Child], InternalServer[Child], hide_state=True):
                     process.send(elector, request)
             case _:
                 super().handle_info(message, state)
-
-
-def _account_for(dropped: DroppedCasts) -> None:
-    """Log the casts that the child has left, unless the candidate's supervisor will count them."""
-    me = current()
-    if me.ending.phase == "asked":
-        me.node.counts.keep_dropped(me.pid, Dropped(casts=dropped[0][1]))
-    else:
-        _children.report_stopped(dropped)
 
 
 def _trace(child: Pid) -> Any:

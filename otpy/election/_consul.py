@@ -41,20 +41,9 @@ from otpy._stores.credentials import (
 )
 from otpy._stores.host_options import split_port
 from otpy._stores.http import Answer, Http, Urls, UsesTls, endpoints_of, frozen_urls
+from otpy.election._answers import Acquired, Delayed, Holder, Lost, Taken
 from otpy.election._machine import DEADLINES_PER_TTL
-from otpy.election.store import (
-    Acquired,
-    Delayed,
-    Holder,
-    Lost,
-    Now,
-    SeenHolder,
-    Store,
-    StoreElection,
-    Taken,
-    Watch,
-    check_ttl,
-)
+from otpy.election.store import Now, SeenHolder, Store, StoreElection, Watch, check_ttl
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown

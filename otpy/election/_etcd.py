@@ -40,19 +40,9 @@ from otpy._stores.credentials import (
 )
 from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
 from otpy._system import clocks
+from otpy.election._answers import Acquired, Holder, Lost, Taken
 from otpy.election._machine import DEADLINES_PER_TTL
-from otpy.election.store import (
-    TTL,
-    Acquired,
-    Holder,
-    Lost,
-    Now,
-    Store,
-    StoreElection,
-    Taken,
-    Watch,
-    check_ttl,
-)
+from otpy.election.store import TTL, Now, Store, StoreElection, Watch, check_ttl
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address

@@ -39,19 +39,9 @@ from otpy._stores.credentials import (
 from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
 from otpy._system import clocks
 from otpy._system.dates import utc_time
+from otpy.election._answers import Acquired, Holder, Lost, Taken
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
-from otpy.election.store import (
-    Acquired,
-    Holder,
-    Lost,
-    Now,
-    SeenHolder,
-    Store,
-    StoreElection,
-    Taken,
-    Watch,
-    check_ttl,
-)
+from otpy.election.store import Now, SeenHolder, Store, StoreElection, Watch, check_ttl
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown

@@ -22,16 +22,15 @@ from typing import Self, cast
 
 from otpy import process
 from otpy._runtime._ending.term import Term
-from otpy._runtime.logger import logger
 from otpy._system import clocks
 from otpy._system.sockets import set_tcp_option
 from otpy.election._fence.mark import lock_key
+from otpy.election._reports import LOG
 from otpy.election._stand_ins import in_tests
 from otpy.election.store import Now, StoreElection, Watch
 from otpy.terms.errors import ProcessExit, StoreError, StoreRefused
 from otpy.terms.texts import text_of
 
-LOG = logger("otpy.election")
 SILENCE_LIMIT = 60  # seconds after which the server takes the lock from a silent node
 POLL_INTERVAL = 0.25  # seconds between two attempts to take the lock, or two pings
 REQUEST_TIMEOUT = 5.0  # seconds for a request, unless giving it up would lose the lock

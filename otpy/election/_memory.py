@@ -11,18 +11,8 @@ from otpy import process
 from otpy._runtime._current import current
 from otpy._runtime.ports import SystemClock
 from otpy._runtime.process_state import Process
-from otpy.election.store import (
-    TTL,
-    Acquired,
-    Holder,
-    Lost,
-    Now,
-    Store,
-    StoreElection,
-    Taken,
-    Watch,
-    check_ttl,
-)
+from otpy.election._answers import Acquired, Holder, Lost, Taken
+from otpy.election.store import TTL, Now, Store, StoreElection, Watch, check_ttl
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.values import Seconds
 

@@ -18,8 +18,7 @@ requests for many elections in one statement (``_shared``). MySQL has no notific
 also polls for terms that have ended.
 """
 
-import re
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -31,15 +30,15 @@ from otpy._stores.mysql import LOCKED, NO_RIGHT, NO_TABLE, NOW
 from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
+from otpy.election._answers import Acquired, Holder, Row, Taken
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import MySQLLockSession
 from otpy.election._machine import DEADLINES_PER_TTL
-from otpy.election._rows import Row
 from otpy.election._shared.jobs import MAX_BATCH, Job
 from otpy.election._shared.listener import POLLER, Listener, SharedWatch
 from otpy.election._shared.pool import Locked
-from otpy.election._shared.stores import TableStore, names_in, rows_for, warn_of_risks
-from otpy.election.store import TTL, Acquired, Holder, Now, ServerElection, Taken
+from otpy.election._shared.stores import TableStore, check_format, warn_of_risks
+from otpy.election.store import TTL, Now, ServerElection
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import Seconds
 
@@ -48,8 +47,6 @@ if TYPE_CHECKING:
 
 MICROSECONDS = 1_000_000
 
-FORMAT = 1
-FORMAT_COMMENT = r"otpy elections (\d+)"
 SCHEMA: Final = """CREATE TABLE IF NOT EXISTS otpy_elections (
     name VARBINARY(1000) PRIMARY KEY,
     candidate VARBINARY(1000) NOT NULL,
@@ -181,9 +178,6 @@ class MySQLStore(TableStore["Primary"]):
         row = self.own_row(clocks.monotonic() + timeout)
         return Holder(row.candidate, row.token) if row and row.candidate else None
 
-    def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
-        return self.client.ask_together("read", self._read_all, names, clocks.monotonic() + timeout)
-
     def write(self, rows: Mapping[str, Row], timeout: float) -> None:
         self.client.ask(partial(self._write_all, rows), clocks.monotonic() + timeout)
 
@@ -244,11 +238,7 @@ class MySQLStore(TableStore["Primary"]):
 
     def _exists(self, until: float) -> bool:
         (found,) = self.ask(INSPECT, until)
-        stated = re.match(FORMAT_COMMENT, found.rows[0][0]) if found.rows else None
-        if stated and int(stated[1]) > FORMAT:
-            raise StoreRefused(
-                f"a later version of otpy has made the table otpy_elections (format {stated[1]})"
-            )
+        check_format(found.rows[0][0] if found.rows else "")
         return bool(found.rows)
 
     # These methods run in the worker that has the connection.
@@ -279,9 +269,9 @@ class MySQLStore(TableStore["Primary"]):
                 raise
             return []
 
-    def _read_all(self, primary: "Primary", job: Job) -> list[dict[str, Row]]:
-        results = self._run_unless_missing(primary, job, READ, names=names_in(job.values))
-        return rows_for(job.values, _rows(results[0]) if results else {})
+    def _select(self, primary: "Primary", job: Job, names: list[str], /) -> dict[str, Row]:
+        results = self._run_unless_missing(primary, job, READ, names=names)
+        return _rows(results[0]) if results else {}
 
     def _write_all(self, rows: Mapping[str, Row], primary: "Primary", job: Job) -> None:
         bound = primary.connected(job.until).bound

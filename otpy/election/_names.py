@@ -10,19 +10,9 @@ from typing import Any, ClassVar
 
 from otpy import global_, pg, process
 from otpy._runtime._current import current
+from otpy.election._answers import Acquired, Holder, Lost, Taken, Undecided
 from otpy.election._elector import Elections
-from otpy.election.store import (
-    Acquired,
-    Holder,
-    Lost,
-    Now,
-    Store,
-    StoreElection,
-    Taken,
-    Undecided,
-    Watch,
-    pid_of,
-)
+from otpy.election.store import Now, Store, StoreElection, Watch, pid_of
 from otpy.global_ import _GlobalNames
 from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
 from otpy.global_._server import SERVER
@@ -36,7 +26,7 @@ from otpy.terms.errors import (
     StoreRefused,
 )
 from otpy.terms.messages import Down, GroupJoin, GroupLeave, NameFree
-from otpy.terms.names import Global, pid_to_stored
+from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 
@@ -56,10 +46,6 @@ class GlobalElection(StoreElection):
 
     name: Any
     quorum: tuple[str, ...] | int | None = None
-
-    @classmethod
-    def of(cls, name: Global) -> "GlobalElection":
-        return cls(name.name, name.quorum)
 
     def __post_init__(self) -> None:
         """Accept any name that ``Global`` accepts."""
@@ -95,9 +81,8 @@ class GlobalStore(Store[Any]):
         if self.quorum is None:
             return Acquired(sent, None, self.pid)
         lease = global_.lease(self.name)
-        return Acquired(
-            sent, None if lease.token is global_.NO_TOKEN else lease.token, lease, lease
-        )
+        token = None if lease.token is global_.NO_TOKEN else lease.token
+        return Acquired(sent, token, lease, lease)
 
     def _registered(self) -> bool:
         if self.service.whereis_name(self.name) == self.pid:
@@ -239,10 +224,8 @@ class PgStore(Store[bool]):
         if self.renew(session, timeout) == Lost("other_holder"):
             return  # it stays a member, which may lead later
         self.resigned = True
-        try:
+        with suppress(CallExit):  # the scope has ended, and its groups with it
             pg.leave(self.group, self.pid, scope=self.scope)
-        except CallExit:
-            pass  # the scope has ended, and its groups with it
 
     def holder(self, timeout: float) -> Holder | None:
         process.sleep(min(self._settling(), timeout))

@@ -131,7 +131,8 @@ class Turn(ChildCandidate):
                 if self.loop.lease is None:
                     self.report_wait(cause)
             case _:
-                if self.keeper is not None and _has_returned(state, message):
+                has_ended = isinstance(message, Exit) and message.pid == state.pid
+                if self.keeper is not None and has_ended and is_word(message.reason, NORMAL):
                     self.keeper.release()
                 return super().handle_info(message, state)
         return None
@@ -177,7 +178,8 @@ class Turn(ChildCandidate):
         if self.still_runs():
             self.report_wait("its run of an earlier term has not stopped yet on this node")
         elif self.keeper is None:  # a keeper sends its causes by itself
-            process.spawn(_ask_store, self.chosen, process.self_pid())
+            me = process.self_pid()
+            process.spawn(lambda: process.send(me, NotElected(_why_not_elected(self.chosen))))
 
     def report_wait(self, cause: str) -> None:
         text = (
@@ -185,15 +187,6 @@ class Turn(ChildCandidate):
             f"election {shown(self.chosen.name)}, because {cause}"
         )
         self.waiting.report(text, after=LONG_WAIT)
-
-
-def _has_returned(function: Child, message: Any) -> bool:
-    is_its_end = isinstance(message, Exit) and message.pid == function.pid
-    return is_its_end and is_word(message.reason, NORMAL)
-
-
-def _ask_store(election: StoreElection, candidate: Pid) -> None:
-    process.send(candidate, NotElected(_why_not_elected(election)))
 
 
 def _why_not_elected(election: StoreElection) -> str:

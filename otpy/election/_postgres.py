@@ -21,8 +21,7 @@ In each ttl, a leader renews its row 5 times, and a follower reads it once. A no
 requests for many elections in one statement (``_shared``).
 """
 
-import re
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, LiteralString
@@ -43,6 +42,7 @@ from otpy._stores.postgres import (
 from otpy._stores.postgres_driver import database_of
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
+from otpy.election._answers import Acquired, Blocked, Holder, Row, Taken
 from otpy.election._fence import hooks
 from otpy.election._fence.mark import Mark
 from otpy.election._fence.places import find_place, server_at
@@ -50,23 +50,12 @@ from otpy.election._fence.sweep import StillOpen, sweep
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._postgres_notices import listen, warn_of_refused_notices
-from otpy.election._rows import Row
 from otpy.election._shared.client import Client
 from otpy.election._shared.jobs import Job
 from otpy.election._shared.listener import SharedWatch
 from otpy.election._shared.pool import Locked
-from otpy.election._shared.stores import TableStore, names_in, rows_for
-from otpy.election.store import (
-    LONGEST_NAME,
-    TTL,
-    Acquired,
-    Blocked,
-    Holder,
-    Now,
-    StoreElection,
-    Taken,
-    check_ttl,
-)
+from otpy.election._shared.stores import TableStore, check_format
+from otpy.election.store import LONGEST_NAME, TTL, Now, StoreElection, check_ttl
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
@@ -83,8 +72,6 @@ LONGEST_SCHEMA = 63  # bytes; the server cuts a longer name
 BLOCKED_INTERVAL = 1.0  # seconds between attempts to lead while an old transaction is still open
 _PROTECTED = set[Hashable]()  # the URL and schema of each table that the fence knows
 
-FORMAT = 1
-FORMAT_COMMENT = r"otpy elections (\d+)"
 SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS otpy_elections (
     name text PRIMARY KEY,
@@ -387,11 +374,7 @@ class Table:
         if not tables:
             check_not_hidden(partial(self._last_rows, until), "otpy_elections")
             return False
-        version = re.fullmatch(FORMAT_COMMENT, tables[0][0] or "")
-        if version is not None and int(version[1]) > FORMAT:
-            raise StoreRefused(
-                f"a later version of otpy has made the table otpy_elections (format {version[1]})"
-            )
+        check_format(tables[0][0] or "")
         return bool(has_sequence)
 
     def _last_rows(self, until: float, statements: LiteralString) -> Rows:
@@ -403,6 +386,7 @@ class PostgresStore(TableStore["Database"]):
 
     def __init__(self, election: Postgres, candidate: str, now: Now) -> None:
         super().__init__(election, database_of, election.url, candidate, now)
+        self.schema = election.schema
         self.table = Table(election, self.client)
         self.take: LiteralString = TAKE
         self.notify: LiteralString = NOTIFY
@@ -428,10 +412,6 @@ class PostgresStore(TableStore["Database"]):
         self.table.check(until)
         row = self.own_row(until)
         return None if row is None else Holder(row.candidate, row.token)
-
-    def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
-        batch = "read", self.table.schema
-        return self.client.ask_together(batch, self._read_all, names, clocks.monotonic() + timeout)
 
     def write(self, rows: Mapping[str, Row], timeout: float) -> None:
         names = sorted(rows)  # all nodes lock rows in this order
@@ -470,7 +450,7 @@ class PostgresStore(TableStore["Database"]):
             return answer if isinstance(answer, Taken) else self._begin_term(*answer, until)
 
     def _renew(self, token: int, until: float) -> float | None:
-        batch = "renew", self.table.schema, self.ttl, self.now
+        batch = "renew", self.schema, self.ttl, self.now
         value = self.name, token
         return self.client.ask_together(batch, self._renew_all, value, until, is_renewal=True)
 
@@ -479,9 +459,9 @@ class PostgresStore(TableStore["Database"]):
 
     # These methods run in the worker that has the connection.
 
-    def _read_all(self, database: "Database", job: Job) -> list[dict[str, Row]]:
-        found = self.table.rows(database, job, READ, names=names_in(job.values))
-        return rows_for(job.values, {name: Row(*columns) for name, *columns in found})
+    def _select(self, database: "Database", job: Job, names: list[str], /) -> dict[str, Row]:
+        found = self.table.rows(database, job, READ, names=names)
+        return {name: Row(*columns) for name, *columns in found}
 
     def _try_to_take(self, database: "Database", job: Job) -> tuple[Mark, float] | Taken[int]:
         sent = self.now()

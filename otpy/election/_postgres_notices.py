@@ -8,19 +8,18 @@ from otpy import process
 from otpy._runtime._current import current
 from otpy._runtime._mistakes import warn_once
 from otpy._runtime._role import Role
-from otpy._runtime.logger import logger
 from otpy._stores.address import Url
 from otpy._stores.postgres import is_lasting
 from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL, FOREVER
+from otpy.election._reports import LOG
 from otpy.election._shared.listener import LONGEST_WAIT, Listener
 from otpy.terms.errors import StoreError
 
 if TYPE_CHECKING:
     from otpy._stores.postgres_connection import Database
 
-LOG = logger("otpy.election")
 NO_NOTICES = "a key that is given back is noticed only when its time is up"
 POOLER_PROBES = 3  # pairs of requests that show whether a pooler shares its connections
 

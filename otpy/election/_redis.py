@@ -28,11 +28,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from otpy._stores.address import Url, plain_url, url_key
 from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
+from otpy.election._answers import Acquired, Delayed, Holder, Lost, Taken
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election._shared.jobs import Job
 from otpy.election._shared.listener import LONGEST_WAIT, POLLER, Listener, SharedWatch
 from otpy.election._shared.stores import SharedStore, warn_of_risks
-from otpy.election.store import TTL, Acquired, Delayed, Holder, Lost, Now, ServerElection, Taken
+from otpy.election.store import TTL, Now, ServerElection
 from otpy.terms.errors import StoreError
 from otpy.terms.values import Seconds
 

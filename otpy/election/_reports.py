@@ -8,10 +8,11 @@ from typing import Any
 from otpy._runtime._current import current
 from otpy._runtime.logger import logger
 from otpy._runtime.problems import Problem, duration_text
+from otpy.election._answers import Blocked, Delayed, Holder, Taken, Undecided, Unrenewed
 from otpy.election._machine import FOREVER
 from otpy.election._messages import TermRecord, Why
 from otpy.election._shared.pool import Locked
-from otpy.election.store import Blocked, Delayed, Holder, StoreElection, Taken, Undecided, Unrenewed
+from otpy.election.store import StoreElection
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text

@@ -1,4 +1,4 @@
-"""The store for elections in SQLite. It works like ``mysql.py``, but uses the host's clock.
+"""The store for elections in SQLite. It works like ``_mysql.py``, but uses the host's clock.
 
 SQLite has one write lock for the whole file, which the application needs too. A long transaction,
 such as the leader's own migration, must not end the term, because each new leader would then repeat
@@ -19,6 +19,15 @@ beside the candidate's later requests. These rules keep it from shortening their
   So it never overwrites a later renewal.
 - A renewal removes only the extension that it has read before it computed the end in the row.
 - A request that was given up takes no key, because the new token would have no extension.
+
+If the host boots with an earlier time, the term of its dead leader lasts until the clock has caught
+up. The term of a live leader with a long ttl looks the same, because the database does not record
+the ttl. So a follower reports a term that ends far in the future only if no renewal comes:
+
+- A live leader renews after a fifth of its ttl, and may wait another fifth for the write lock. So
+  it has always renewed before half of the remaining time has passed.
+- If the term contradicts the clock, the remaining time says nothing about the ttl. A follower that
+  has seen no renewal yet then waits only for its own ttl.
 """
 
 import hashlib
@@ -28,22 +37,23 @@ import sqlite3
 from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from otpy._runtime._current import check_thread
 from otpy._stores.sqlite import SqliteFile, SqliteMemory, is_locked
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
+from otpy.election._answers import Acquired, Holder, Lost, Taken, Unrenewed
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
-from otpy.election._sqlite_renewals import Renewals
-from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Unrenewed
+from otpy.election.store import Now, Store
 from otpy.terms.errors import StoreError
 
 POLL_INTERVAL = 0.25  # seconds between a follower's attempts to get elected
 # The fraction of a renewal's timeout that may be spent waiting for the write lock. The wait then
 # ends just when the next renewal is due.
 LOCK_SHARE = DEADLINES_PER_TTL / RENEWALS_PER_TTL
+FAR_TTLS = 2  # a term ends far in the future if more than so many of the follower's ttls are left
+RENEWAL_SHARE = 0.5  # the share of a term's remaining time within which a live leader renews it
 # An extension file holds this prefix, and then the end of the term in microseconds since the epoch.
 EXTENSION_FORMAT = b"otpy extension 1 "
 
@@ -150,7 +160,8 @@ class SqliteStore(Store[int]):
         # ":memory:" database is lost whenever its connection closes.
         self._keeps_table = not in_test and path != ":memory:"
         self._has_seen_table = False
-        self._renewals = Renewals(ttl)
+        self._seen: Latest | None = None  # the term of another candidate at the latest read
+        self._renewal_due = 0.0  # the monotonic time by which a live leader has renewed that term
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         sent = self.now()
@@ -202,8 +213,13 @@ class SqliteStore(Store[int]):
     def _taken(self, latest: Latest) -> Taken[int]:
         """Return the answer to a candidate that has to wait for the end of another's term."""
         left = max(latest.until, latest.extended_until) / 1_000_000 - clocks.unix_time()
-        is_suspect = partial(self._contradicts_clock, latest)
-        if self._renewals.is_overdue(latest, left, clocks.monotonic(), is_suspect):
+        now, ttl = clocks.monotonic(), self.ttl / 1_000_000
+        is_far = left > FAR_TTLS * ttl
+        if latest != self._seen:
+            is_misleading = self._seen is None and is_far and self._contradicts_clock(latest)
+            self._renewal_due = now + (ttl if is_misleading else left * RENEWAL_SHARE)
+            self._seen = latest
+        if is_far and now > self._renewal_due:
             return Unrenewed(POLL_INTERVAL, token=latest.token, seconds_left=left)
         return Taken(POLL_INTERVAL, token=latest.token)
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from otpy._runtime._current import current_or_none
 from otpy._runtime.framework import JOINED
+from otpy.election._answers import Acquired, Row, Taken
 from otpy.election._memory import Key, Memory, MemoryServer, MemoryStore
-from otpy.election._rows import Row, RowStore
-from otpy.election.store import Acquired, Now, StoreElection, Taken
+from otpy.election.store import Now, RowStore, StoreElection
 
 _SERVER_OF_TESTS = MemoryServer()  # all nodes share this server, as they share the test database
 
@@ -56,7 +56,9 @@ def stand_in(name: str, ttl: float) -> StandIn | None:
     """Return the election to use instead of the real one, or None."""
     me = current_or_none()
     if me is not None and me.node.simulated:
-        return StandIn(name, _twin_of(me.node.user), ttl)
+        scheduler: Any = me.node.user
+        server = scheduler.twins.setdefault(MemoryServer, MemoryServer(scheduler.clock.now))
+        return StandIn(name, server, ttl)
     if me is None or JOINED.framework is None:
         return None
     testing = me.node.own(Testing)
@@ -77,9 +79,3 @@ def full_name(election: StoreElection) -> str:
     """Return the name of an election in a store that has no schemas."""
     schema = getattr(election, "schema", None)
     return election.name if schema is None else f"{schema}.{election.name}"
-
-
-def _twin_of(scheduler: Any) -> MemoryServer:
-    """Return the store of the simulation that has this scheduler."""
-    twins: dict[type, MemoryServer] = scheduler.twins
-    return twins.setdefault(MemoryServer, MemoryServer(scheduler.clock.now))

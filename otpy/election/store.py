@@ -11,20 +11,17 @@ keep secrets out of its messages.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 from otpy import process
 from otpy._runtime.arguments import store_seconds
 from otpy.election._answers import Acquired as Acquired
-from otpy.election._answers import Blocked as Blocked
-from otpy.election._answers import Delayed as Delayed
 from otpy.election._answers import Holder as Holder
 from otpy.election._answers import Lost as Lost
+from otpy.election._answers import Row
 from otpy.election._answers import Taken as Taken
-from otpy.election._answers import Undecided as Undecided
-from otpy.election._answers import Unrenewed as Unrenewed
 from otpy.election._fence.mark import Fence as Fence
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
@@ -33,14 +30,13 @@ from otpy.terms.secrets import redacted, redacted_address
 from otpy.terms.texts import shown, shown_address
 from otpy.terms.values import is_seconds, is_tuple
 
-S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
 TTL = 5.0  # seconds
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node knows
 
 
-class Store(ABC, Generic[S]):
+class Store[S](ABC):
     """The requests of one candidate."""
 
     _otpy_needs_thread: ClassVar[bool] = True  # False if its methods wait only for messages
@@ -64,6 +60,21 @@ class Store(ABC, Generic[S]):
     def server_count(self) -> int:
         """Return the number of servers; a request after a failed one goes to the next of them."""
         return 1
+
+
+class RowStore(Store[int]):
+    """A store that can also read and write the keys of other names, which spreading needs."""
+
+    name: str  # of the candidate's own key
+    candidate: str
+
+    @abstractmethod
+    def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
+        """Return the keys with these names whose time is not up. This waits for no lock."""
+
+    @abstractmethod
+    def write(self, rows: Mapping[str, Row], timeout: float) -> None:
+        """Replace keys, whoever holds them. No election may have one of their names."""
 
 
 class Watch(ABC):

@@ -15,19 +15,9 @@ before it takes an expired key.
 from dataclasses import dataclass, replace
 from typing import Any
 
+from otpy.election._answers import Acquired, Holder, Lost, Taken
 from otpy.election._machine import MAX_DRIFT
-from otpy.election.store import (
-    TTL,
-    Acquired,
-    Holder,
-    LocalWatch,
-    Lost,
-    Now,
-    Store,
-    StoreElection,
-    Taken,
-    check_ttl,
-)
+from otpy.election.store import TTL, LocalWatch, Now, Store, StoreElection, check_ttl
 from otpy.ra._machines.user_machine import Machine, Meta
 from otpy.ra._member import Ask
 from otpy.ra._requests import ask, members_of, propose, query, store_errors

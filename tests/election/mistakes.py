@@ -144,8 +144,8 @@ MISTAKES = {
         ),
         "a follower removes the extension": Mistake(
             SQLITE,
-            "        is_suspect = partial",
-            "        self._remove_extension(latest.token)\n        is_suspect = partial",
+            "        is_far = left",
+            "        self._remove_extension(latest.token)\n        is_far = left",
         ),
         "a grant counts from its commit": Mistake(SQLITE, "Acquired(sent,", "Acquired(self.now(),"),
         "a renewal counts from its commit": Mistake(

@@ -11,7 +11,7 @@ import pytest
 
 from otpy import Leader, gen_server
 from otpy.election import _sqlite_store, in_database
-from otpy.election.store import Acquired, Taken, Unrenewed
+from otpy.election._answers import Acquired, Taken, Unrenewed
 from otpy.testing import eventually
 from tests.across.docs.output import shows
 from tests.helpers.programs import PYTHON, own_home

@@ -18,11 +18,8 @@ they also work through a connection pooler. The claim of a cron job takes the pl
 | ``mark.py``, ``sweep.py`` | the SQL of the two rules |
 | ``places.py`` | which database a connection leads to, and with what rights |
 | ``leases.py`` | what the node knows about the terms of the calling code |
-| ``followers.py`` | the term in which a former leader may only read |
 | ``guard.py`` | the steps around each statement and commit, for all libraries |
-| ``side_effects.py`` | the notes on errors that the fence has caused |
 | ``statements.py`` | patterns of SQL |
-| ``jobs.py`` | how a job for a pool takes the fence along |
 | ``for_*.py`` | the guards for SQLAlchemy, Django and plain connections |
 | ``hooks.py`` | every change that the fence makes to Python and to other libraries |
 | ``api.py`` | ``election.fence`` |

@@ -7,6 +7,7 @@ from otpy._runtime._ending import origins
 from otpy._runtime.framework import has_django_settings
 from otpy.election._fence import hooks
 from otpy.election._fence.guard import unsupported
+from otpy.election._fence.hooks import is_instance
 from otpy.terms.errors import BadArgument, WouldBlockLoop
 from otpy.terms.plain import class_name
 
@@ -73,11 +74,11 @@ def fence(database: object) -> None:
 
         for_django.check_alias(database)
         hooks.insist_on_alias(database)
-    elif _is_instance(database, "sqlalchemy.ext.asyncio.AsyncEngine"):
+    elif is_instance(database, "sqlalchemy.ext.asyncio.AsyncEngine"):
         fence(given.sync_engine)
-    elif _is_instance(database, "sqlalchemy.Engine"):
+    elif is_instance(database, "sqlalchemy.Engine"):
         hooks.insist_on_engine(given)
-    elif _is_instance(
+    elif is_instance(
         database, "psycopg.Connection", "psycopg2.extensions.connection", "sqlite3.Connection"
     ):
         from otpy.election._fence.for_connections import ConnectionGuard
@@ -87,9 +88,9 @@ def fence(database: object) -> None:
                 "election.fence(connection) covers only the present transaction, so it protects "
                 "no leader from the top level of a module. Call it first in each transaction"
             )
-        vendor = "sqlite" if _is_instance(database, "sqlite3.Connection") else "postgresql"
+        vendor = "sqlite" if is_instance(database, "sqlite3.Connection") else "postgresql"
         ConnectionGuard(database, vendor).fence()
-    elif _is_instance(database, "psycopg.AsyncConnection"):
+    elif is_instance(database, "psycopg.AsyncConnection"):
         raise WouldBlockLoop(
             "election.fence has to wait for an async connection; use await aio.election.fence(...)"
         )
@@ -107,19 +108,10 @@ async def fence_async(database: object) -> None:
 
     For any other argument, this does the same as ``election.fence``.
     """
-    if _is_instance(database, "psycopg.AsyncConnection"):
+    if is_instance(database, "psycopg.AsyncConnection"):
         from otpy._runtime.tasks import run_sync
         from otpy.election._fence.for_connections import AsyncConnectionGuard
 
         await run_sync(AsyncConnectionGuard(database).fence)
     else:
         fence(database)
-
-
-def _is_instance(value: object, *paths: str) -> bool:
-    """Return whether a value has one of these classes, without importing their libraries."""
-    for path in paths:
-        module, _, name = path.rpartition(".")
-        if isinstance(value, getattr(sys.modules.get(module), name, ())):
-            return True
-    return False

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 from otpy._runtime._ending import origins
 from otpy._runtime._mistakes import warning_named
 from otpy._stores.postgres import sqlstate
-from otpy.election._fence import leases, side_effects
+from otpy.election._fence import leases
 from otpy.election._fence.leases import Marks
 from otpy.election._fence.mark import Mark, ReadOnly
 from otpy.election._fence.places import (
@@ -25,12 +25,24 @@ from otpy.election._fence.places import (
     has_started_at,
     missing_rights,
 )
-from otpy.election._fence.statements import first_word, has_query, is_control, text_of
+from otpy.election._fence.statements import (
+    first_word,
+    has_query,
+    is_control,
+    is_one_call,
+    sets_mode_first,
+    text_of,
+)
 from otpy.election._reports import LOG
 from otpy.terms.errors import BadArgument, LeaseLost, OtpyError
 
 IDLE = 0  # libpq's transaction status when no transaction is open
 NOT_WRITABLE = "25006"  # the SQLSTATE of a write in a read-only transaction
+# PostgreSQL also has these two for mistakes that have nothing to do with the fence, so the guard
+# looks at the failed statement too.
+NOT_IN_TRANSACTION = "25001"  # the SQLSTATE of VACUUM in a transaction, or a late SET TRANSACTION
+CANNOT_COMMIT = "2D000"  # the SQLSTATE of a procedure's COMMIT in its caller's transaction
+MODE_IS_REFUSED = re.compile(r"SET TRANSACTION|read-write mode")  # in the server's message
 ENDS = re.compile(r"\s*(COMMIT|END|ROLLBACK|ABORT)\b(?P<savepoint>(\s+\w+)?\s+TO\b)?", re.I)
 PREPARES = re.compile(r"\s*PREPARE\s+TRANSACTION\b", re.I)
 FLUSH = "SHOW server_version"  # fetching its row waits for a pipeline, and takes no snapshot
@@ -138,7 +150,7 @@ class Guard(ABC):
             return run() if is_control(text) else self._execute(text, run)
         except Exception as error:
             if transaction.marks and not transaction.may_have_query:
-                side_effects.explain_late_mode(error, text)
+                _explain_late_mode(error, text)
             if sqlstate(error) == NOT_WRITABLE and (refusal := self._explain_write()):
                 raise refusal from error
             raise
@@ -235,11 +247,16 @@ class Guard(ABC):
             with self._own_transaction(marks, text):
                 return run()
         except Exception as error:
-            commits = side_effects.is_committing_call(error, text)
+            commits = sqlstate(error) == CANNOT_COMMIT and is_one_call(text)
             if commits and self.insists:
-                error.add_note(side_effects.COMMIT_IS_REFUSED)
+                error.add_note(
+                    "election.fence runs a leader's statements in a transaction even with "
+                    "autocommit, so a procedure cannot commit by itself. Use an engine or alias "
+                    "for which you do not call it."
+                )
                 raise
-            if not (commits or side_effects.is_maintenance(error, text)):
+            is_single = ";" not in text.rstrip("; \n")
+            if not (commits or (is_single and sqlstate(error) == NOT_IN_TRANSACTION)):
                 raise
             if any(isinstance(mark, ReadOnly) for mark in marks):
                 raise self._explain_write() or error from error
@@ -357,6 +374,17 @@ class Guard(ABC):
                 "that term is over, the next leader has ended the connection."
             )
         return lost
+
+
+def _explain_late_mode(error: BaseException, text: str) -> None:
+    """Add a note if a statement could not set a mode. The mark must be the only earlier query."""
+    is_late = sqlstate(error) == NOT_IN_TRANSACTION and MODE_IS_REFUSED.search(str(error))
+    if is_late and sets_mode_first(text):
+        error.add_note(
+            "The fence (election.fence) has sent a query of its own before this statement. Send "
+            "SET TRANSACTION first and by itself, and the fence lets it pass. Or set the isolation "
+            "level on your engine or connection."
+        )
 
 
 def values_of(row: Any) -> Sequence[Any]:

@@ -10,6 +10,7 @@ import threading
 import weakref
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial, wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
@@ -20,9 +21,12 @@ from otpy._behaviours.isolation import repeat_in_isolated_terms
 from otpy._runtime._ending import origins
 from otpy._runtime._ending.loans import lend_to_thread, run_in_terms
 from otpy._runtime._ending.term import Term
-from otpy.election._fence import jobs
+from otpy.election._fence import leases
+from otpy.election._fence.mark import Mark, ReadOnly
 from otpy.election._fence.places import PLACES, Place
-from otpy.terms.errors import BadArgument
+from otpy.election._reports import LOG
+from otpy.terms.errors import BadArgument, LeaseLost
+from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
@@ -31,7 +35,6 @@ if TYPE_CHECKING:
 # The names of modules.
 DJANGO = "django.db.backends.base.base"
 DJANGO_POSTGRES = "django.db.backends.postgresql.base"
-INTERPRETERS = "concurrent.futures.interpreter"
 POOLS = "multiprocessing.pool"
 PROCESSES = "multiprocessing.process"
 # Each of these has a ``ProcessPoolExecutor``. joblib and scikit-learn use the last one.
@@ -94,18 +97,26 @@ def _wrap(cls: type, name: str, wrapper: Callable[..., Any]) -> None:
     setattr(cls, name, wrapped)
 
 
+def _hook_class(module: str, name: str, methods: Sequence[str], wrapper: Any) -> None:
+    cls = getattr(import_module(module), name)
+    with _LOCK:
+        if _is_first(module):
+            for method in methods:
+                _wrap(cls, method, wrapper)
+
+
 # Threads and pools.
 
 
 def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> Any:
     """Let a job carry its terms, because the pool's worker may serve other code too."""
-    if isinstance(pool, _class(INTERPRETERS, "InterpreterPoolExecutor")):
+    if is_instance(pool, "concurrent.futures.interpreter.InterpreterPoolExecutor"):
         return submit(pool, job, *args, **named)  # otpy cannot be imported in a subinterpreter
     terms = origins.current_terms()
-    if not isinstance(pool, (ThreadPoolExecutor, _class(POOLS, "ThreadPool"))):
-        job = jobs.for_os_process(job)  # isolated code has no terms here, but its parent has
+    if not (isinstance(pool, ThreadPoolExecutor) or is_instance(pool, f"{POOLS}.ThreadPool")):
+        job = _for_os_process(job)  # isolated code has no terms here, but its parent has
     elif _has_fence(terms):
-        job = jobs.for_thread(job, terms)
+        job = partial(_run, terms, job)
     if not _has_fence(terms):
         return submit(pool, job, *args, **named)
     # A thread that the pool starts now does not belong to the caller.
@@ -130,45 +141,66 @@ def _add_done_callback(add: Any, future: Any, /, fn: Any) -> Any:
 def _callback(callback: Any) -> Any:
     """Let a callback carry its terms, because it may write, or submit more jobs as joblib's do."""
     terms = origins.current_terms()
-    if callback is None or not _has_fence(terms):
-        return callback
-    return jobs.for_callback(callback, terms)
+
+    def call(result: Any) -> None:
+        with suppress(LeaseLost):  # it is logged, and would end the thread that serves a ``Pool``
+            _run(terms, callback, result)
+
+    return call if callback is not None and _has_fence(terms) else callback
 
 
-def _class(module: str, name: str) -> Any:
-    """Return a class for ``isinstance``, without importing its module."""
-    return getattr(sys.modules.get(module), name, ())
+def _for_os_process(job: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a job that works for the caller's terms in another OS process, or else ``job``."""
+    marks = origins.with_terms(leases.marks_of)
+    return partial(_run_copied, marks, job) if marks else job
 
 
-def _hook_pools() -> None:
-    from multiprocessing.pool import Pool
-
-    with _LOCK:
-        if _is_first(POOLS):
-            for name in POOL_METHODS:
-                _wrap(Pool, name, _submit_to_pool)
-
-
-def _hook_process_executor(module: str) -> None:
-    executor = import_module(module).ProcessPoolExecutor
-    with _LOCK:
-        if _is_first(module):
-            _wrap(executor, "submit", _submit)
+def _run(terms: list[Term], job: Callable[..., Any], /, *args: Any, **named: Any) -> Any:
+    try:
+        return run_in_terms(terms, job, *args, **named)
+    except LeaseLost as error:  # perhaps nobody asks for the job's result
+        LOG.warning("the fence has refused a job of an executor: %s", error)
+        raise
 
 
-def _hook_processes() -> None:
-    from multiprocessing.process import BaseProcess
+def _run_copied(marks: leases.Marks, job: Callable[..., Any], /, *args: Any, **named: Any) -> Any:
+    install()
+    return _run([CopiedTerm(mark) for mark in marks], job, *args, **named)
 
-    with _LOCK:
-        if _is_first(PROCESSES):
-            _wrap(BaseProcess, "start", _start_process)
+
+class CopiedTerm(leases.Claim):
+    """A term in an OS process without a node, where only the database can check it."""
+
+    __slots__ = ()
+    has_node = False
+
+    def __init__(self, mark: Mark | ReadOnly) -> None:  # pyright: ignore[reportMissingSuperCall]
+        self.fence, self.name, self.is_over = mark, mark.name, False
+
+    def is_confirmed(self) -> bool:
+        return False
+
+    def lost(self, consequence: str) -> LeaseLost:
+        return LeaseLost(
+            f"the term of {shown(self.name)} is over, or the role of this job in another "
+            f"OS process may not read {self.fence.place.table}, {consequence}"
+        )
+
+
+def is_instance(value: object, *paths: str) -> bool:
+    """Return whether a value has one of these classes, without importing their libraries."""
+    for path in paths:
+        module, _, name = path.rpartition(".")
+        if isinstance(value, getattr(sys.modules.get(module), name, ())):
+            return True
+    return False
 
 
 def _start_process(start: Any, process: Any, /) -> Any:
     """Let a ``multiprocessing.Process`` work for the terms of its starter, for its whole life."""
     run = process.run
     module = getattr(getattr(process, "_target", None) or run, "__module__", None) or ""
-    if module.partition(".")[0] in POOL_PACKAGES or (job := jobs.for_os_process(run)) is run:
+    if module.partition(".")[0] in POOL_PACKAGES or (job := _for_os_process(run)) is run:
         return start(process)
     process.run = job
     try:
@@ -298,9 +330,12 @@ LIBRARIES: dict[str, Callable[[], None]] = {
     "sqlalchemy": _hook_sqlalchemy,
     DJANGO: _hook_django,
     DJANGO_POSTGRES: _hook_debug_cursor,
-    POOLS: _hook_pools,
-    PROCESSES: _hook_processes,
-    **{module: partial(_hook_process_executor, module) for module in PROCESS_EXECUTORS},
+    POOLS: partial(_hook_class, POOLS, "Pool", POOL_METHODS, _submit_to_pool),
+    PROCESSES: partial(_hook_class, PROCESSES, "BaseProcess", ["start"], _start_process),
+    **{
+        module: partial(_hook_class, module, "ProcessPoolExecutor", ["submit"], _submit)
+        for module in PROCESS_EXECUTORS
+    },
 }
 
 

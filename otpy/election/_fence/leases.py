@@ -10,8 +10,7 @@ from itertools import takewhile
 from otpy._behaviours._singleton.name_term import NameTerm
 from otpy._runtime._ending.term import Term
 from otpy._stores.postgres import NO_RIGHT, NO_SCHEMA, NO_TABLE
-from otpy.election._elector import ElectedTerm
-from otpy.election._fence.followers import FormerTerm
+from otpy.election._elector import ElectedTerm, FormerTerm
 from otpy.election._fence.mark import NOT_THE_HOLDER, Mark, ReadOnly
 from otpy.election._fence.places import FENCED, Reach
 from otpy.election._fence.statements import is_write

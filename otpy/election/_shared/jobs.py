@@ -106,9 +106,8 @@ class Jobs:
         """
         count = len(job.requests)
         size = math.isqrt(count) if count > SMALL_BATCH else 1
-        for first in range(0, count, size):
-            requests = job.requests[first : first + size]
-            self._push(Job(requests, job.is_renewal and size > 1))
+        for requests in itertools.batched(job.requests, size, strict=False):
+            self._push(Job(list(requests), job.is_renewal and size > 1))
 
     def next(self, now: float, only_renewals: bool) -> Job | None:
         """Return the job whose turn it is, and leave it in place."""

@@ -84,8 +84,6 @@ class Listener(Service):
                 self.thread = None
             case Exit(pid) if pid == self.thread:
                 self.thread = None
-            case _:
-                pass
 
     def advance(self) -> float | None:
         if self.thread is None:
@@ -170,11 +168,11 @@ class SharedWatch(Watch):
 
     def wait(self, seconds: float) -> bool:
         store, until = self.store, clocks.monotonic() + seconds
-        try:
-            if self.subscriber != current().pid:
+        if self.subscriber != current().pid:
+            try:
                 self._subscribe(until + store.ttl)
-        except ReceiveTimeout:
-            raise StoreError("no answer in time") from None
+            except ReceiveTimeout:
+                raise StoreError("no answer in time") from None
         while True:
             if self.is_unsure:
                 is_free = store.is_free(store.ttl / DEADLINES_PER_TTL)
@@ -183,16 +181,15 @@ class SharedWatch(Watch):
                     return True
             try:
                 left = max(0.0, until - clocks.monotonic())
-                notice = process.receive(Released, where=self._is_mine, timeout=left)
+                notice = process.receive(
+                    Released, where=lambda one: one.watch is self, timeout=left
+                )
             except ReceiveTimeout:
                 return False
             if notice.candidate is None:
                 self.is_unsure = True
             elif notice.candidate != store.candidate:
                 return True
-
-    def _is_mine(self, notice: Released) -> bool:
-        return notice.watch is self
 
     def _subscribe(self, until: float) -> None:
         me, store = current().pid, self.store

@@ -116,8 +116,6 @@ class Pool(Service):
                 self._give_up(self.workers[pid], error)
             case Down(pid=Pid() as user):
                 self._remove_candidates(user)
-            case _:
-                pass
 
     def advance(self) -> float | None:
         now = clocks.monotonic()

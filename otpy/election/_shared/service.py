@@ -49,9 +49,9 @@ class Service(ABC):
     def handle(self, message: object) -> None:
         """Handle a message, which may be the ``Down`` of a user."""
 
+    @abstractmethod
     def advance(self) -> float | None:
         """Do what is due, and return the seconds until more is due."""
-        return None
 
     def answer(self, question: Question, value: object) -> None:
         self.node.delivery.put_message(question.caller, Result(question, value))

@@ -1,19 +1,22 @@
 """What the stores on shared connections have in common."""
 
+import re
 from abc import abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 
 from otpy._runtime._current import current
 from otpy._runtime._mistakes import warn_once
-from otpy._runtime.logger import logger
 from otpy._stores.address import Url
 from otpy._system import clocks
-from otpy.election._rows import Row, RowStore
+from otpy.election._answers import Acquired, Lost, Row, Taken, Undecided
+from otpy.election._reports import LOG
 from otpy.election._shared.client import Busy, Client, attempts
+from otpy.election._shared.jobs import Job
 from otpy.election._shared.pool import Link, Locked
-from otpy.election.store import Acquired, Lost, Now, Store, StoreElection, Taken, Undecided
+from otpy.election.store import Now, RowStore, Store, StoreElection
+from otpy.terms.errors import StoreRefused
 
-LOG = logger("otpy.election")
+FORMAT = 1  # of the table in SQL
 BUSY_PAUSE = 0.05  # seconds until a candidate asks again after its request has found no room
 
 
@@ -56,6 +59,7 @@ class SharedStore[L: Link](Store[int]):
 class TableStore[L: Link](SharedStore[L], RowStore):
     """A store whose keys are the rows of an SQL table."""
 
+    schema: str | None = None
     has_asked = False  # whether the server has accepted a request for the row
     deletes_row = False  # whether a release deletes the row, so that a missing row is no lost data
 
@@ -84,6 +88,15 @@ class TableStore[L: Link](SharedStore[L], RowStore):
     def is_free(self, timeout: float) -> bool:
         return self.own_row(clocks.monotonic() + timeout) is None
 
+    def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
+        until = clocks.monotonic() + timeout
+        return self.client.ask_together(("read", self.schema), self._read_all, names, until)
+
+    def _read_all(self, link: L, job: Job) -> list[dict[str, Row]]:
+        requests = job.values
+        rows = self._select(link, job, list({name: None for names in requests for name in names}))
+        return [{name: rows[name] for name in names if name in rows} for names in requests]
+
     def own_row(self, until: float) -> Row | None:
         """Return the election's row, unless its time is up."""
         return self.read([self.name], until - clocks.monotonic()).get(self.name)
@@ -95,6 +108,10 @@ class TableStore[L: Link](SharedStore[L], RowStore):
     @abstractmethod
     def purge(self, prefix: str, timeout: float) -> None:
         """Delete the rows that begin with ``prefix`` and have been free for a ``ttl``."""
+
+    @abstractmethod
+    def _select(self, link: L, job: Job, names: list[str], /) -> dict[str, Row]:
+        """Do what ``read`` does, in the worker that has the connection."""
 
     @abstractmethod
     def _take(self, until: float) -> Acquired[int] | Taken[int]:
@@ -112,11 +129,10 @@ def warn_of_risks(risks: Sequence[str], server: str) -> None:
         warn_once(current().node, "unsafe_election_database", text, LOG)
 
 
-def names_in(requests: Sequence[Sequence[str]]) -> list[str]:
-    """Return the names that the requests of a batch ask for."""
-    return list({name: None for names in requests for name in names})
-
-
-def rows_for(requests: Sequence[Sequence[str]], rows: Mapping[str, Row]) -> list[dict[str, Row]]:
-    """Return the rows that each request of a batch has asked for."""
-    return [{name: rows[name] for name in names if name in rows} for names in requests]
+def check_format(comment: str) -> None:
+    """Raise ``StoreRefused`` if the table's comment names a later format."""
+    stated = re.match(r"otpy elections (\d+)", comment)
+    if stated and int(stated[1]) > FORMAT:
+        raise StoreRefused(
+            f"a later version of otpy has made the table otpy_elections (format {stated[1]})"
+        )

@@ -11,10 +11,10 @@ from otpy import process
 from otpy._runtime._current import current
 from otpy._runtime.problems import Problem, duration_text
 from otpy._runtime.spawning import launch
+from otpy.election._answers import Row
 from otpy.election._reports import LOG, cause_text
-from otpy.election._rows import Row, RowStore
 from otpy.election._spread.bids import PLANNED, PREFIX, node_of, wanted
-from otpy.election.store import StoreElection
+from otpy.election.store import RowStore, StoreElection
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import StoreError
 from otpy.terms.names import pid_to_stored

@@ -1,10 +1,10 @@
 """The requests of a candidate with ``spread=True``, which may leave a free key to another node."""
 
-from otpy.election._rows import RowStore
+from otpy.election._answers import Acquired, Holder, Lost, Taken, Undecided
 from otpy.election._shared.client import Busy
 from otpy.election._spread.balancer import Balancer
 from otpy.election._spread.bids import PREFIX, node_of
-from otpy.election.store import Acquired, Holder, Lost, Store, Taken, Undecided
+from otpy.election.store import RowStore, Store
 
 CHECKS = 4  # polls in one interval of the balancer, to see if another node has taken the key
 
