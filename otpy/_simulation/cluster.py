@@ -45,7 +45,7 @@ from otpy._simulation.faults import (
 from otpy._simulation.raft_store import SimulatedStore
 from otpy._simulation.scheduler import Simulation, VirtualClock
 from otpy._simulation.timeline import History
-from otpy.ra._worker import Folders
+from otpy.ra._store import Folders
 from otpy.terms.defaults import (
     AUTO_CONNECT,
     LEASE_TIME,

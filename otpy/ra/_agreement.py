@@ -144,8 +144,6 @@ class Agreement:
                 self.note_status(status)
             case ("ra_copy", _, bytes(data)):
                 self.applying.adopt(data)
-            case _:
-                pass
 
     def note_status(self, status: Status) -> None:
         """Take what another member knows, and give it what it asks for."""

@@ -141,9 +141,8 @@ class Answering:
     def post(self, posted: dict[Pid, Answers]) -> None:
         """Send batchers the answers that leave together."""
         for batcher, answers in posted.items():
-            self.backlog.send(
-                batcher.node, send_if_connected, batcher, pack((self.leader, answers))
-            )
+            message = pack((self.leader, answers))
+            self.backlog.send(batcher.node, send_if_connected, batcher, message)
 
     def answer(self, caller: From, reply: Any) -> None:
         self.reply(caller, (*answer_of(reply), self.leader))

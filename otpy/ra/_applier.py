@@ -44,7 +44,6 @@ from otpy._runtime.logger import logger
 from otpy._runtime.problems import Problem
 from otpy._runtime.process_state import From
 from otpy.gen_server import GenServer
-from otpy.ra._activity import Activity, activity_text
 from otpy.ra._addresses import Addresses
 from otpy.ra._agreement import Agreement, stopped_problem
 from otpy.ra._answers import (
@@ -72,7 +71,7 @@ from otpy.ra._copies import Copies
 from otpy.ra._effects import Effects
 from otpy.ra._formats import Origin
 from otpy.ra._immutable import is_immutable
-from otpy.ra._machines.commands import BOOKKEEPING, Command, read_verdict
+from otpy.ra._machines.commands import BOOKKEEPING, Command, read_command, read_verdict
 from otpy.ra._machines.epochs import Epochs, index_of
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import MEMBERS, pack, read_membership
@@ -99,6 +98,7 @@ from otpy.terms.messages import Down, NodeDown, NodeUp
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
+from otpy.terms.texts import shown
 
 LOG = logger("otpy.ra")
 ANSWERS_AT_ONCE = 64  # commands whose answers leave together
@@ -110,10 +110,45 @@ read_copy = msgspec.msgpack.Decoder(tuple[int, int, bytes, bytes]).decode
 
 
 @dataclass(slots=True)
+class Activity:
+    """The present work of a member's machine, for ``ra.key_metrics``. Any thread may read it."""
+
+    what: Any = None  # an index with its entry, a function, or None
+    began: float = 0.0
+    slow: tuple[str, float] | None = None  # the latest that took long, and its seconds
+    failed: str = "none"  # the latest command that failed, and why
+    settled: int = -1  # the last entry that was applied; -1 as long as the cluster has format 1
+    stopped: str | None = None  # why the member applies no commands
+
+    def metrics(self, now: float) -> dict[str, Any]:
+        """Return the present command or query, the latest that took long, and why it stands."""
+        what, began = self.what, self.began
+        busy = None if what is None else (activity_text(what), max(0.0, now - began))
+        format_ = 1 if self.settled < 0 else 2
+        return {"busy": busy, "slow": self.slow, "stopped": self.stopped, "format": format_}
+
+    def note(self, what: Any, seconds: float) -> None:
+        """Keep a command or query that took long."""
+        self.slow = (activity_text(what), seconds)
+
+
+def activity_text(what: Any) -> str:
+    """Return a string that names a command or a query."""
+    match what:
+        case (int(index), bytes(data)):
+            command = read_command(data)
+            try:
+                return f"the command {index}: {shown(decode(command.body), 200)}"
+            except DecodeError as error:
+                return f"the command {index}: {error}"
+        case _:
+            return f"the query {shown(what, 200)}"
+
+
+@dataclass(slots=True)
 class Setup:
     """The arguments of an applier."""
 
-    cluster: str
     member: Pid
     origin: Origin
     code: bytes  # the digest of the machine's code
@@ -121,7 +156,6 @@ class Setup:
     is_checkpoint: bool
     uncompacted: tuple[int, int]  # the index of the snapshot, and the bytes up to the checkpoint
     replayed: int  # the last entry that was committed before the restart
-    uid: str
     checkpoints: Checkpoints
     activity: Activity
     timings: Timings
@@ -154,15 +188,12 @@ class Applier(GenServer["Applying"]):
             case Lead():
                 state.role_changed(request)
             case FailCommand(index, From() as caller):
-                state.answering.reply(
-                    caller, ("done", state.agreement.fail_by_hand(index), state.leader)
-                )
+                result = state.agreement.fail_by_hand(index)
+                state.answering.reply(caller, ("done", result, state.leader))
             case AcceptReplay(From() as caller):
                 state.replays.accept(caller)
             case (str(), *_):
                 state.agreement.hear(request)
-            case _:
-                pass
 
     def handle_info(self, message: Any, state: "Applying") -> None:
         match message:
@@ -183,14 +214,10 @@ class Applier(GenServer["Applying"]):
                 state.agreement.check()
             case "digest":
                 state.replays.catch_up()
-            case _:
-                pass
 
     def terminate(self, reason: Any, state: "Applying") -> None:
         if reason == EOL:
-            state.effects.want(
-                "state_enter", lambda machine: machine.state_enter("eol", state.state)
-            )
+            state.effects.enter("eol")
         elif reason == SHUTDOWN:
             state.copies.take_checkpoint(again=state.agreement.change_term(0))
 
@@ -208,10 +235,10 @@ class Applying:
     """The replicated state, the entries and queries that wait, and what the leader does."""
 
     def __init__(self, setup: Setup) -> None:
-        self.cluster, self.member, self.origin = setup.cluster, setup.member, setup.origin
+        self.cluster, self.member, self.origin = setup.addresses.cluster, setup.member, setup.origin
         self.node = current().node
         self.activity = setup.activity
-        self.uid, self.checkpoints = setup.uid, setup.checkpoints
+        self.uid, self.checkpoints = setup.addresses.uid, setup.checkpoints
         stopped_problem(self.node, self.cluster).clear()
         with self.reporting_old_code(0):
             self.replicated = Replicated(
@@ -261,10 +288,6 @@ class Applying:
         self.effects.keep_ticking()
 
     @property
-    def state(self) -> Any:
-        return self.replicated.state
-
-    @property
     def leader(self) -> str | None:
         """The node of the leader that the member knows."""
         return self.answering.leader
@@ -310,9 +333,8 @@ class Applying:
                 self.load(snapshot)
         except DecodeError as error:
             self.unread = snapshot
-            self.stop_unreadable(
-                snapshot.index, "the snapshot" if snapshot.data else "config", error
-            )
+            what = "the snapshot" if snapshot.data else "config"
+            self.stop_unreadable(snapshot.index, what, error)
 
     def load(self, snapshot: Snapshot) -> None:
         """Replace the state by that of a snapshot. Raises ``DecodeError`` without a change."""
@@ -352,11 +374,8 @@ class Applying:
         self.offered = None
         needed = self.agreement.stopped and not self.agreement.term
         least = self.replicated.index if self.diverged else self.replicated.index + 1
-        if (
-            needed
-            and copy.index >= least
-            and copy.index > (self.unread.index if self.unread else 0)
-        ):
+        unread = self.unread.index if self.unread else 0
+        if needed and copy.index >= least and copy.index > unread:
             try:
                 self.load(copy)
             except DecodeError, MachineTooOld:
@@ -657,9 +676,7 @@ class Applying:
         if leads != self.leads:
             self.leads = leads
             self.watches.lead(leads)
-            self.effects.want(
-                "state_enter", lambda machine: machine.state_enter(self.role, self.state)
-            )
+            self.effects.enter(self.role)
             self.effects.keep_ticking()
 
     def propose(self, kind: str, body: bytes, caller: Piped | None = None, term: int = 0) -> None:

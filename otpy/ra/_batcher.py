@@ -131,9 +131,8 @@ class Batchers:
 
     def send(self, batcher: Process, target: At, commands: list[BatchedCommand]) -> None:
         member = self.members.setdefault(target, target)
-        batcher.node.delivery.stream_as(
-            batcher.pid, member, pack(CommandBatch(batcher.pid, commands))
-        )
+        message = pack(CommandBatch(batcher.pid, commands))
+        batcher.node.delivery.stream_as(batcher.pid, member, message)
 
     def send_gathered(self) -> None:
         """Send the commands of the green processes that still wait for their answers."""

@@ -14,20 +14,23 @@ writes.
 
 import logging
 import queue
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
+from otpy._runtime._current import current_or_none
 from otpy._runtime.delivery import Together
 from otpy._runtime.logger import logger
 from otpy._runtime.problems import Problem
+from otpy._runtime.scheduler import start_thread
+from otpy._runtime.spawning import spawn
 from otpy.ra._errors import DiskFull, RaftStoreError
 from otpy.ra._machines.messages import Message
 from otpy.ra._machines.state import Write
 from otpy.ra._store import Store
-from otpy.ra._worker import start_worker
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.ra")
@@ -62,6 +65,29 @@ class WriteRequest(msgspec.Struct):
             self.send(promise.to, promise.message)
 
 
+class SimulatedWorker:
+    """A process that stands in for a thread, because a simulation has none."""
+
+    def __init__(self, run: Callable[[], None]) -> None:
+        self._ended = threading.Event()
+        spawn(self._body, run)
+
+    def _body(self, run: Callable[[], None]) -> None:
+        try:
+            run()
+        finally:
+            self._ended.set()
+
+    def is_alive(self) -> bool:
+        return not self._ended.is_set()
+
+    def join(self, timeout: float | None = None) -> None:
+        """Wait until the function has returned. A node that stops has ended its process already."""
+        me = current_or_none()
+        if me is not None and me.alive and me.node.state == "running":
+            self._ended.wait(timeout)
+
+
 Work = Callable[[], None]
 
 
@@ -79,23 +105,16 @@ class Disk:
         self.failed = ""
         self._queue: queue.SimpleQueue[WriteRequest | Work | None] = queue.SimpleQueue()
         self._waiting: list[WriteRequest] = []
-        self._thread = start_worker(self._run, "otpy-ra-disk")
+        self._thread: threading.Thread | SimulatedWorker
+        if (me := current_or_none()) is not None and me.node.simulated:
+            self._thread = SimulatedWorker(self._run)
+        else:
+            self._thread = threading.Thread(target=self._run, name="otpy-ra-disk", daemon=True)
+            start_thread(self._thread)
 
     def write(self, order: WriteRequest) -> None:
         """Carry out a write; a member whose write fails gets ``StoreFailed``."""
         self._queue.put(order)
-
-    def call(self, work: Callable[[], Any], done: Callable[[Any], None]) -> None:
-        """Use the store on its thread; ``done`` gets the result or the exception."""
-
-        def run() -> None:
-            try:
-                result = work()
-            except Exception as error:  # noqa: BLE001 - the caller gets it
-                result = error
-            done(result)
-
-        self._queue.put(run)
 
     def ask(self, work: Callable[[], Any]) -> Any:
         """Use the store on its thread, and wait for the result. Raises what ``work`` raises.
@@ -103,7 +122,14 @@ class Disk:
         Raises ``RaftStoreError`` if the thread has ended, and the store is closed.
         """
         results: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        self.call(work, results.put)
+
+        def run() -> None:
+            try:
+                results.put(work())
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                results.put(error)
+
+        self._queue.put(run)
         while True:
             runs = self._thread.is_alive()
             try:

@@ -28,6 +28,7 @@ from otpy.ra._machines.user_machine import (
     Monitor,
     ReadLog,
     ReleaseCursor,
+    Role,
     SendMessage,
     Timer,
     checked_effects,
@@ -79,8 +80,6 @@ class Effects:
                 node = to.node
             case ReadLog():
                 node = effect.node
-            case _:
-                pass
         if node is None or self.applying.addresses.name_of(node) not in self.applying.members.names:
             return leads
         self.applying.spreads |= leads and node != self.node.name
@@ -159,6 +158,9 @@ class Effects:
             now = self.node.clock.wall()
             self.want("tick", lambda machine: machine.tick(now, self.replicated.state))
         self.run_aux(AuxCommand("tick"))
+
+    def enter(self, role: Role) -> None:
+        self.want("state_enter", lambda machine: machine.state_enter(role, self.replicated.state))
 
     def want(self, name: str, callback: Callable[[Machine[Any]], Sequence[MachineEffect]]) -> None:
         """Carry out what a callback of the machine returns, if the member leads."""

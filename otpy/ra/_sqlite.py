@@ -40,14 +40,20 @@ import msgspec
 
 from otpy._distribution.file_lock import FileLock
 from otpy._runtime.logger import logger
-from otpy._system.files import SQLITE_WITHOUT_LOCKS, make_folder, sync_folder, write_new
+from otpy._system.files import (
+    SQLITE_WITHOUT_LOCKS,
+    allocate,
+    make_folder,
+    remove_file,
+    sync_folder,
+    write_new,
+)
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, LostWrites, RaftStoreError
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.messages import Entry, pack, read_membership, weight_of
+from otpy.ra._machines.messages import Entry, Membership, pack, read_membership, weight_of
 from otpy.ra._machines.state import Identity, Stored, Write
 from otpy.ra._progress import Progress, Reached
-from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM_ENTRIES, Found, MemberConfig, Store
 from otpy.ra._wal import PAGE, read_wal
 from otpy.terms.texts import shown
@@ -72,6 +78,7 @@ CREATE TABLE snapshots(number INTEGER PRIMARY KEY, place BLOB, data BLOB);
 CREATE TABLE entries(key INTEGER PRIMARY KEY, term INTEGER, kind INTEGER, data BLOB);
 """
 LATER_TABLES = ("identities(number INTEGER PRIMARY KEY, data BLOB)", "in_use(node TEXT)")
+DELETE_ENTRIES = "DELETE FROM entries WHERE key BETWEEN ? AND ?"
 ACCEPT_LOSS = "accept-loss"  # a file that an operator creates
 CLOSED_BY_OTHERS = re.compile(rb"the OS process \d+|nobody")
 REPLACE = "call on another node: ra.replace_member({!r}, {!r})"
@@ -95,6 +102,10 @@ def opened(data: bytes, key: int, what: str) -> bytes:
     if len(data) < 4 or zlib.crc32(content, key & 0xFFFFFFFF) != checksum:
         raise DamagedData(f"{what} is damaged")
     return content
+
+
+def last_key(number: int) -> int:
+    return ((number + 1) << INDEX_BITS) - 1
 
 
 def newest(*states: State) -> State:
@@ -122,7 +133,7 @@ class SqliteStore(Store):
         self.path = self.folder / FILE
         self.checkpoints = CheckpointFiles(self.folder / "checkpoints")
         self._lock = FileLock(self.folder / "lock")
-        self._reserve = Reserve(self.folder / "reserve", round_bytes + (1 << 20))
+        self._reserve = self.folder / "reserve"
         self._wal, self._holder = self.folder / f"{FILE}-wal", self.folder / "holder"
         self._progress = Progress(self.folder / "progress")
         self._reached: dict[int, Reached] = {}  # by the members, when they were read
@@ -204,7 +215,7 @@ class SqliteStore(Store):
         except DamagedData as error:
             raise LostWrites(str(error)) from None
         # Both files are made after the first database is complete.
-        used = self._reserve.path.exists() or self._progress.path.exists()
+        used = self._reserve.exists() or self._progress.path.exists()
         self._version = 0
         found: list[Found] = []
         if self.path.exists() and self.path.stat().st_size:
@@ -328,15 +339,12 @@ class SqliteStore(Store):
             kind = DiskFull if error.errno == errno.ENOSPC else RaftStoreError
             raise kind(f"{self.folder}: {error}") from error
         self._writable = True
-        self._reserve.keep()
+        self._keep_reserve()
 
     def _fill(self) -> None:
         """Give the empty write-ahead log the blocks for a round, if the disk has them."""
-        try:
-            with self._wal.open("r+b") as file:
-                file.write(bytes(self.round_bytes * 5 // 4))  # a little more than a round takes
-        except OSError:
-            pass  # the log grows as it is written
+        with suppress(OSError), self._wal.open("r+b") as file:  # or it grows as it is written
+            file.write(bytes(self.round_bytes * 5 // 4))  # a little more than a round takes
 
     def read(self, cluster: str) -> Found | None:
         query = "SELECT number, cluster, data FROM members WHERE cluster=?"
@@ -358,7 +366,7 @@ class SqliteStore(Store):
         """Read a member. Damage in its rows keeps only this member from starting."""
         self._numbers[cluster] = number
         where = f"the member of {shown(cluster)} in {self.path}"
-        config = MemberConfig(cluster, "", b"", read_membership(b"\x92\x90\x80"))
+        config = MemberConfig(cluster, "", b"", Membership(()))
         identity = None
         try:
             uid, machine, members = _config_record.decode(
@@ -388,18 +396,15 @@ class SqliteStore(Store):
 
     def _stored(self, number: int, where: str) -> Stored:
         db = self._connected()
-        (data,) = db.execute("SELECT data FROM states WHERE number=?", (number,)).fetchone() or (
-            b"",
-        )
-        state = self._states[number] = _state.decode(
-            opened(data, number, f"{where}: its term and vote")
-        )
+        row = db.execute("SELECT data FROM states WHERE number=?", (number,)).fetchone()
+        data = opened(row[0] if row else b"", number, f"{where}: its term and vote")
+        state = self._states[number] = _state.decode(data)
         snapshot = self._snapshot(number, where)
         entries: list[Entry] = []
         start, index = number << INDEX_BITS, snapshot.index + 1  # ``index`` is the next entry's
         rows = db.execute(
             "SELECT key, term, kind, data FROM entries WHERE key BETWEEN ? AND ? ORDER BY key",
-            (self._row_at(number, index), start + (1 << INDEX_BITS) - 1),
+            (self._row_at(number, index), last_key(number)),
         )
         for key, term, kind, body in rows:
             first = key - start
@@ -505,9 +510,9 @@ class SqliteStore(Store):
         number = self._numbers.get(cluster)
         if number is None:
             return
-        self._reserve.give_back()
+        remove_file(self._reserve)
         self._begin()
-        db, start = self._connected(), number << INDEX_BITS
+        db = self._connected()
         self._make_room()
         with self._transaction():
             for other, state in self._later.items():
@@ -515,14 +520,9 @@ class SqliteStore(Store):
             if whole:
                 gone = "INSERT OR IGNORE INTO deleted SELECT uid FROM members WHERE number=?"
                 db.execute(gone, (number,))
-            db.execute("DELETE FROM members WHERE number=?", (number,))
-            db.execute("DELETE FROM identities WHERE number=?", (number,))
-            db.execute("DELETE FROM states WHERE number=?", (number,))
-            db.execute("DELETE FROM snapshots WHERE number=?", (number,))
-            db.execute(
-                "DELETE FROM entries WHERE key BETWEEN ? AND ?",
-                (start, start + (1 << INDEX_BITS) - 1),
-            )
+            for table in ("members", "identities", "states", "snapshots"):
+                db.execute(f"DELETE FROM {table} WHERE number=?", (number,))
+            db.execute(DELETE_ENTRIES, (number << INDEX_BITS, last_key(number)))
         self._states.update(self._later)
         self._later.clear()
         self.note_progress()  # before a new member gets the name
@@ -530,7 +530,7 @@ class SqliteStore(Store):
         self._reached.pop(number, None)
         self.checkpoints.forget(cluster)
         self._make_room()
-        self._reserve.keep()
+        self._keep_reserve()
 
     def deleted(self, uid: str) -> bool:
         found = self._connected().execute("SELECT 1 FROM deleted WHERE uid=?", (uid,))
@@ -607,7 +607,7 @@ class SqliteStore(Store):
         self._trim.update(dict.fromkeys(trimmed, 0))
         self._checkpoint(weight)
         if self._room == self.round_bytes:  # there was a checkpoint
-            self._reserve.keep()
+            self._keep_reserve()
 
     def _write(self, number: int, write: Write, last: int) -> None:
         if write.snapshot is not None:
@@ -631,16 +631,13 @@ class SqliteStore(Store):
         key = self._row_at(number, first)
         query = "SELECT term, kind, data FROM entries WHERE key=?"
         row = db.execute(query, (key,)).fetchone()
-        db.execute(
-            "DELETE FROM entries WHERE key BETWEEN ? AND ?",
-            (start + first, start + (1 << INDEX_BITS) - 1),
-        )
+        db.execute(DELETE_ENTRIES, (start + first, last_key(number)))
         if row is not None and row[1] == RUN and key < start + first < key + row[0]:
             data = opened(row[2], key ^ row[0] ^ RUN, f"the entry {key - start} of a member")
             state, run = _run.decode(data)
             self._put_run(key, state, run[: start + first - key])
 
-    def _put_state(self, number: int, state: tuple[int, str | None, int]) -> None:
+    def _put_state(self, number: int, state: State) -> None:
         row = (number, sealed(pack(state), number))
         self._connected().execute("INSERT OR REPLACE INTO states VALUES(?,?)", row)
 
@@ -664,9 +661,20 @@ class SqliteStore(Store):
         db.execute("DELETE FROM entries WHERE key >= ? AND key < ?", (oldest, end))
         return end == needed
 
+    def _keep_reserve(self) -> None:
+        """Keep some of the disk free in a file, because SQLite needs space to delete anything."""
+        size = self.round_bytes + (1 << 20)
+        if self._reserve.exists() and self._reserve.stat().st_size >= size:
+            return
+        try:
+            with self._reserve.open("wb") as file:
+                allocate(file, size)
+        except OSError:
+            remove_file(self._reserve)  # what is left belongs to those who need it now
+
     def _make_room(self) -> None:
         """Make room on a disk that may be full: the write-ahead log begins anew."""
-        self._reserve.give_back()
+        remove_file(self._reserve)
         self._room = 0
         self._checkpoint(1)
 

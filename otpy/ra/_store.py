@@ -6,8 +6,9 @@ lose and tear writes.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from otpy.ra._checkpoints import Checkpoints, CheckpointsInMemory
 from otpy.ra._errors import DiskFull, RaftStoreError
@@ -106,6 +107,12 @@ class Store(ABC):
     @abstractmethod
     def close(self) -> None:
         """Close the store."""
+
+
+class Folders:
+    """The function with which a simulated node opens a data folder; kept with ``Node.own``."""
+
+    open: Callable[[Path], Store] | None = None
 
 
 def _after(stored: Stored, write: Write) -> Stored:

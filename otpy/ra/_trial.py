@@ -43,8 +43,6 @@ class Trial:
                 kind, value = "down", (pid, reason)
             case TimedOut(name):
                 kind, value = "timeout", (name, replicated.timers.get(name))
-            case _:
-                pass
         index, machine = replicated.index + 1, replicated.machine
         before = common_fingerprint(replicated.state) if machine.raises_before_changes else None
         entry = Command(START_TIME + index, encode_stored(value, "command"), kind=kind)

@@ -1,6 +1,6 @@
 """What an operator learns about a command."""
 
-from otpy.ra._activity import activity_text
+from otpy.ra._applier import activity_text
 from otpy.ra._machines.commands import Command
 from otpy.ra._machines.messages import pack
 

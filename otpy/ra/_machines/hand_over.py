@@ -8,33 +8,17 @@ The successor learns first what is committed. So it applies that as a follower, 
 out again the effects that the leader has carried out.
 """
 
-from dataclasses import dataclass
 from typing import Any
 
 from otpy.ra._machines.messages import TakeOver
 from otpy.ra._machines.replication import Replication
-from otpy.ra._machines.state import Done
-
-
-@dataclass(slots=True)
-class HandingOver:
-    """A hand-over that is under way."""
-
-    key: Any
-    to: str
-    term: int
-    until: float
-    asked_at: float = float("-inf")
+from otpy.ra._machines.state import Done, HandingOver
 
 
 class HandOver(Replication):
     """The part of a member that hands leadership over."""
 
     __slots__ = ()
-
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        self.handing: HandingOver | None = None
 
     @property
     def takes_commands(self) -> bool:

@@ -17,47 +17,17 @@
   the entry itself. Whoever still counts on the earlier member gets nothing from it.
 """
 
-from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any
 
 from otpy.ra._machines.messages import MEMBERS, NEVER, Membership, Removed, TakeOver, pack
 from otpy.ra._machines.replication import Replication
-from otpy.ra._machines.state import Done, Progress
-
-Vote = Literal["now", "later", "never"]
-Basis = tuple[int, int, frozenset[str]]  # a leader's term, last index and members at a decision
-
-
-@dataclass(slots=True)
-class Wanted:
-    """A change that has not begun. ``vote`` is None for a removal.
-
-    With a ``round``, a majority of the new voters must answer in it by the time ``until``.
-    """
-
-    key: Any
-    name: str
-    vote: Vote | None
-    forced: bool = False
-    basis: Basis | None = None
-    round: int = 0
-    until: float = 0.0
+from otpy.ra._machines.state import Done, Progress, Vote, Wanted
 
 
 class Members(Replication):
     """The part of a member that changes the membership."""
 
     __slots__ = ()
-
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        self.changes: list[Wanted] = []  # the changes that may not begin yet
-        self.removal: tuple[Any, int] | None = None  # its key and index, until it is committed
-        self.leaving: tuple[str, ...] = ()  # removed members, to be notified of it
-        self.last_change = (0, 0)  # the term and index of its latest addition or removal as leader
-        # Most events change no members, so each part notes for which membership it has done all.
-        self.matched: Membership | None = None
-        self.settled: Membership | None = None
 
     def change_members(self, wanted: Wanted) -> None:
         """Add or remove a member, which may be the leader itself, as soon as that may begin."""

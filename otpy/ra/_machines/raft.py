@@ -22,7 +22,7 @@ from typing import Any, assert_never
 
 from otpy.ra._machines.elections import Elections
 from otpy.ra._machines.hand_over import HandOver
-from otpy.ra._machines.membership import Members, Wanted
+from otpy.ra._machines.membership import Members
 from otpy.ra._machines.messages import (
     COMMAND,
     Append,
@@ -35,11 +35,11 @@ from otpy.ra._machines.messages import (
     Refused,
     Removed,
     TakeOver,
+    Vote,
 )
-from otpy.ra._machines.messages import Vote as VoteMessage
 from otpy.ra._machines.reads import Reads
 from otpy.ra._machines.snapshots import Snapshots
-from otpy.ra._machines.state import Effect, Send
+from otpy.ra._machines.state import Effect, Send, Wanted
 
 
 class Raft(Elections, Reads, Members, Snapshots, HandOver):
@@ -76,7 +76,7 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
                 self.on_pre_vote(message)
             case AskVote():
                 self.on_ask_vote(message)
-            case VoteMessage():
+            case Vote():
                 self.on_vote(message)
             case Install():
                 self.on_install(message)

@@ -17,10 +17,6 @@ class Reads(Replication):
 
     __slots__ = ()
 
-    def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        self.reads: list[tuple[int, int, list[Any]]] = []  # round, index, keys
-
     def ask_to_read(self, keys: list[Any]) -> None:
         """Confirm reads, or give them back at once if the member does not lead."""
         if self.role != "leader":

@@ -11,7 +11,7 @@ compares what is wanted with what is there, and returns the difference as effect
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, InitVar, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -24,6 +24,9 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_whole
 
 Role = Literal["follower", "pre_candidate", "candidate", "leader", "removed"]
+PendingReads = tuple[int, int, list[Any]]  # their round, their index and their keys
+Vote = Literal["now", "later", "never"]
+Basis = tuple[int, int, frozenset[str]]  # a leader's term, last index and members at a decision
 
 
 class Timings(msgspec.Struct, frozen=True):
@@ -243,6 +246,34 @@ class PendingWrite(msgspec.Struct):
     promises: list[tuple[str, Message]] = []
 
 
+@dataclass(slots=True)
+class Wanted:
+    """A change of members that has not begun. ``vote`` is None for a removal.
+
+    With a ``round``, a majority of the new voters must answer in it by the time ``until``.
+    """
+
+    key: Any
+    name: str
+    vote: Vote | None
+    forced: bool = False
+    basis: Basis | None = None
+    round: int = 0
+    until: float = 0.0
+
+
+@dataclass(slots=True)
+class HandingOver:
+    """A hand-over that is under way."""
+
+    key: Any
+    to: str
+    term: int
+    until: float
+    asked_at: float = float("-inf")
+
+
+@dataclass(slots=True, eq=False, repr=False)
 class State:
     """The record that all parts of the algorithm share.
 
@@ -251,93 +282,68 @@ class State:
     parts are here as well.
     """
 
-    __slots__ = (
-        "beat_at",
-        "born",
-        "changed",
-        "changed_from",
-        "changes",
-        "commit",
-        "commit_written",
-        "draw",
-        "effects",
-        "elect_at",
-        "first",
-        "greeting",
-        "handed",
-        "handing",
-        "heard",
-        "last_change",
-        "leader",
-        "leaving",
-        "log",
-        "matched",
-        "me",
-        "now",
-        "number",
-        "peers",
-        "poll",
-        "promises",
-        "reads",
-        "removal",
-        "reported",
-        "role",
-        "round",
-        "settled",
-        "snapshot",
-        "snapshot_index",
-        "stored",
-        "term",
-        "timings",
-        "vote",
-        "votes",
-        "writes",
-    )
+    identity: InitVar[str | Identity]
+    disk: InitVar[Stored]
+    now: float  # the time of the current event
+    draw: float  # the random number of the current event
+    timings: Timings = field(default_factory=Timings)
+    _: KW_ONLY
+    born: Identity = field(init=False)
+    me: str = field(init=False)
+    effects: list[Effect] = field(default_factory=list[Effect])
+    # On the disk.
+    term: int = field(init=False)
+    vote: str | None = field(init=False)
+    log: Log = field(init=False)
+    commit: int = field(init=False)
+    # Writes.
+    stored: int = field(init=False)  # the last entry that the disk has
+    writes: list[PendingWrite] = field(default_factory=list[PendingWrite])
+    number: int = 0
+    commit_written: int = field(init=False)  # by the latest write
+    changed_from: int | None = None  # the first entry that the next write must contain
+    changed: bool = False
+    promises: list[tuple[str, Message]] = field(default_factory=list[tuple[str, Message]])
+    snapshot: tuple[Snapshot, bool] | None = None  # to be written, and if it was received
+    snapshot_index: int = field(init=False)  # the index of the latest snapshot
+    # Any role.
+    role: Role = "follower"
+    leader: str | None = None
+    heard: float = float("-inf")  # when a leader was heard last
+    elect_at: float = float("inf")
+    reported: tuple[Role, int, str | None] = field(init=False)
+    handed: int = field(init=False)  # the last entry that was given to ``Apply``
+    greeting: bytes = b""  # the data of the first entry of each term that the member leads
+    # Candidates.
+    votes: set[str] = field(default_factory=set[str])
+    poll: int = 0
+    # Leaders.
+    peers: dict[str, Progress] = field(default_factory=dict[str, Progress])
+    first: int = 0  # the leader's first own entry
+    beat_at: float = 0.0
+    round: int = 0  # the latest round of heartbeats that has begun
+    reads: list[PendingReads] = field(default_factory=list[PendingReads])
+    handing: HandingOver | None = None
+    # Changes of members.
+    changes: list[Wanted] = field(default_factory=list[Wanted])  # those that may not begin yet
+    removal: tuple[Any, int] | None = None  # its key and index, until it is committed
+    leaving: tuple[str, ...] = ()  # removed members, to be notified of it
+    last_change: tuple[int, int] = (0, 0)  # the term and index of its latest one as leader
+    # Most events change no members, so each part notes for which membership it has done all.
+    matched: Membership | None = None
+    settled: Membership | None = None
 
-    def __init__(
-        self,
-        me: str | Identity,
-        stored: Stored,
-        now: float,
-        draw: float,
-        timings: Timings | None = None,
-    ) -> None:
-        self.born = me if isinstance(me, Identity) else Identity(me)
+    def __post_init__(self, identity: str | Identity, disk: Stored) -> None:
+        self.born = identity if isinstance(identity, Identity) else Identity(identity)
         self.me = self.born.name
-        self.timings = timings or Timings()
-        self.now, self.draw = now, draw  # the time and random number of the current event
-        self.effects: list[Effect] = []
-        # On the disk.
-        self.term = max(stored.term, self.born.term)
-        self.vote: str | None = stored.vote
-        self.log = Log(stored.snapshot, stored.entries)
-        self.commit = max(min(stored.commit, self.log.last), stored.snapshot.index)
-        # Writes.
-        self.stored = self.log.last  # the last entry that the disk has
-        self.writes: list[PendingWrite] = []
-        self.number = 0
-        self.commit_written = self.commit  # by the latest write
-        self.changed_from: int | None = None  # the first entry that the next write must contain
-        self.changed = False
-        self.promises: list[tuple[str, Message]] = []
-        self.snapshot: tuple[Snapshot, bool] | None = None  # to be written, and if it was received
-        self.snapshot_index = stored.snapshot.index  # the index of the latest snapshot
-        # Any role.
-        self.role: Role = "follower"
-        self.leader: str | None = None
-        self.heard = float("-inf")  # when a leader was heard last
-        self.elect_at = float("inf")
-        self.reported: tuple[Role, int, str | None] = ("follower", self.term, None)
-        self.handed = stored.snapshot.index  # the last entry that was given to ``Apply``
-        self.greeting = b""  # the data of the first entry of each term that the member leads
-        # Candidates.
-        self.votes: set[str] = set()
-        self.poll: int = 0
-        # Leaders.
-        self.peers: dict[str, Progress] = {}
-        self.first = 0  # the leader's first own entry
-        self.beat_at = 0.0
-        self.round: int = 0  # the latest round of heartbeats that has begun
+        self.term = max(disk.term, self.born.term)
+        self.vote = disk.vote
+        self.log = Log(disk.snapshot, disk.entries)
+        self.stored = self.log.last
+        self.commit = max(min(disk.commit, self.log.last), disk.snapshot.index)
+        self.commit_written = self.commit
+        self.snapshot_index = self.handed = disk.snapshot.index
+        self.reported = ("follower", self.term, None)
 
     @property
     def members(self) -> Membership:

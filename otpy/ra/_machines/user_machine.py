@@ -835,8 +835,6 @@ class Replicated:
                 self.monitors.setdefault(pid, True)
             case Demonitor(pid):
                 self.monitors.pop(pid, None)
-            case _:
-                pass
 
     # Kept replies.
 

@@ -12,6 +12,7 @@ from otpy.ra._machines.raft import Raft
 from otpy.ra._machines.state import (
     Send,
     Stored,
+    Timings,
     Write,
 )
 
@@ -39,6 +40,7 @@ class Bench:
     ):
         self.now = 10.0
         start = snapshot or Snapshot(0, 0, members)
+        timings = timings or Timings()
         self.raft = Raft(me, Stored(start, entries, term, vote, commit), self.now, 0.5, timings)
         self.effects, self.promised = [], []  # what the writes under way promise
         self.do("start")

@@ -16,7 +16,6 @@ import msgspec
 from otpy.ra._addresses import Addresses
 from otpy.ra._machines.commands import Command, read_command, write_command
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import (
     MEMBERS,
     Appended,
@@ -43,6 +42,7 @@ from otpy.ra._machines.state import (
     SendSnapshot,
     Stored,
     Timings,
+    Wanted,
     Write,
 )
 from otpy.ra._machines.user_machine import Machine, Replicated

@@ -2,9 +2,8 @@
 
 import pytest
 
-from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import Appended, Membership, PreVote, Vote
-from otpy.ra._machines.state import Read
+from otpy.ra._machines.state import Read, Wanted
 from tests.ra.pure.raft_bench import Bench
 from tests.ra.pure.raft_groups import Group
 

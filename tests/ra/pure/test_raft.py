@@ -4,7 +4,6 @@ clusters."""
 import pytest
 
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import (
     MEMBERS,
     Append,
@@ -35,6 +34,7 @@ from otpy.ra._machines.state import (
     SendSnapshot,
     Stored,
     Timings,
+    Wanted,
     Write,
 )
 from tests.helpers.simulations import small_and_full
