@@ -1,11 +1,4 @@
-"""Leader: a GenServer that is notified when it leads and when it does not any more.
-
-The way to elect is a class option, and the callbacks are the same for all:
-
-    class CacheWarmer(Leader, election=Etcd("warmer")):
-        def elected(self, state, lease): ...
-        def surrendered(self, state): ...
-"""
+"""Leader: a GenServer that is notified when it leads and when it does not any more."""
 
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import fields

@@ -202,7 +202,9 @@ class Api:
         self.name, self.ttl, self.now = election.name, election.seconds, now
         self.lock_delay = election.seconds
         self._token = Credential("token", election.token, now)
-        self._namespace, self._partition = election.namespace, variable("CONSUL_PARTITION")
+        namespace, partition = election.namespace, variable("CONSUL_PARTITION")
+        self._scope = _given(Namespace=namespace, Partition=partition)  # for a transaction
+        self._query = _given(ns=namespace, partition=partition)  # the same for a URL
         self._login = variable("CONSUL_HTTP_AUTH")
 
     def key(self, until: float) -> Key:
@@ -254,7 +256,7 @@ class Api:
     def give_back(self, session: str, until: float) -> None:
         """Free the key without a lock delay, if the session holds it; end the session."""
         unlock = {"Verb": "unlock", "Key": self.name, "Flags": LOCK_FLAGS, "Session": session}
-        steps = [{"KV": {**unlock, **self._scope()}}]
+        steps = [{"KV": {**unlock, **self._scope}}]
         self.ask("PUT", "/v1/txn", until, steps, good=(200, 409))
         self.end_session(session, until)
 
@@ -263,7 +265,7 @@ class Api:
         value = b64encode(candidate.encode()).decode()
         lock = {"Verb": "lock", "Key": self.name, "Value": value, "Flags": LOCK_FLAGS}
         read = {"Verb": "get", "Key": self.name}
-        steps = [{"KV": {**step, **self._scope()}} for step in (lock, read)]
+        steps = [{"KV": {**step, **self._scope}} for step in (lock, read)]
         steps[0]["KV"]["Session"] = session
         answer = self.ask("PUT", "/v1/txn", until, steps, good=(200, 409))
         return _key(answer.json["Results"][-1]["KV"]) if answer.status == 200 else None
@@ -278,8 +280,7 @@ class Api:
         **asked: Any,
     ) -> Answer:
         """Make a request. Raises ``StoreError`` unless the answer has a good status."""
-        scope = _given(ns=self._namespace, partition=self._partition)
-        path = f"{path}?{urlencode({**asked, **scope})}"
+        path = f"{path}?{urlencode({**asked, **self._query})}"
         answer = self._send(method, path, until, body)
         if answer.status in (401, 403) and self._token.forget():
             answer = self._send(method, path, until, body)
@@ -304,9 +305,6 @@ class Api:
             user, _, password = self._login.partition(":")
             headers["Authorization"] = f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"
         return self.http.ask(method, path, until - self.now(), body, headers)
-
-    def _scope(self) -> dict[str, str]:
-        return _given(Namespace=self._namespace, Partition=self._partition)
 
 
 def _given(**values: str | None) -> dict[str, str]:

@@ -23,7 +23,7 @@ import math
 import os
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import KW_ONLY, dataclass, field
 from http.client import HTTPMessage
 from typing import Any
@@ -117,9 +117,8 @@ class Access:
     password: Secret | None
     files: tuple[str | None, str | None, str | None]
 
-    def tls(self) -> TlsFiles:
-        """Return the TLS settings, whose files are not read yet."""
-        return TlsFiles(*self.files, names=FILES)
+    def connection(self) -> Http:
+        return Http(self.endpoints, TlsFiles(*self.files, names=FILES))
 
 
 def _access(election: Etcd) -> Access:
@@ -161,7 +160,7 @@ def _access(election: Etcd) -> Access:
     else:
         raise BadArgument(f"Etcd(user={shown_address(user)}): expected a str")
     access = Access(endpoints, user, password, (ca, cert, key))
-    Http(endpoints, access.tls()).check_files()
+    access.connection().check_files()
     return access
 
 
@@ -178,8 +177,10 @@ class Gateway:
 
     def __init__(self, election: Etcd, now: Now) -> None:
         self.user = election.access.user
-        self.http = Http(election.access.endpoints, election.access.tls())
+        self.http = election.access.connection()
         self.prefix = f"{election.name}/"
+        after = f"{election.name}0"  # the first key after those with the prefix: "0" follows "/"
+        self.range = {"key": _bytes(self.prefix.encode()), "range_end": _bytes(after.encode())}
         self._password = Credential("password", election.access.password, now)
         self._token: str | None = None
 
@@ -188,7 +189,9 @@ class Gateway:
         try:
             return self._checked(self._post(path, body, until, self._authorization(until)))
         except _BadToken:
-            if self.user is None and self._wants_user(until):
+            # If authentication is on, etcd refuses a user without a name.
+            is_anonymous = self.user is None
+            if is_anonymous and _error(self._post(AUTHENTICATE, {}, until))[0] == INVALID_ARGUMENT:
                 raise StoreRefused(
                     f"{self.http.endpoint} wants a user: expected Etcd(user=..., password=...) or "
                     "ETCDCTL_USER"
@@ -229,10 +232,6 @@ class Gateway:
             if code != INVALID_ARGUMENT:
                 return str(self._checked(answer)["token"])
         raise StoreRefused(f"{self.http.endpoint} does not know {self._who} with this password")
-
-    def _wants_user(self, until: float) -> bool:
-        """Return whether authentication is on: etcd then refuses a user without a name."""
-        return _error(self._post(AUTHENTICATE, {}, until))[0] == INVALID_ARGUMENT
 
     @property
     def _who(self) -> str:
@@ -344,6 +343,7 @@ class EtcdStore(Store[Place]):
         self.now = now
         self.prefix = f"{election.name}/".encode()
         self.gateway = Gateway(election, now)
+        self._all = {**self.gateway.range, "sort_target": "CREATE", "sort_order": "ASCEND"}
         self.seen: Queue | None = None  # what the last ``acquire`` read, if others come first
 
     def acquire(self, session: Place | None, timeout: float) -> Acquired[Place] | Taken[Place]:
@@ -423,10 +423,8 @@ class EtcdStore(Store[Place]):
                 return sent, queue
 
     def _revoke(self, lease: int, until: float) -> None:
-        try:
+        with suppress(LeaseNotFound):  # it has expired, or an earlier request has revoked it
             self.gateway.ask("/v3/lease/revoke", {"ID": lease}, until)
-        except LeaseNotFound:
-            pass  # it has expired, or an earlier request has revoked it
 
     # Keys.
 
@@ -449,12 +447,6 @@ class EtcdStore(Store[Place]):
         first = {**self._all, "limit": 1}
         return [{"request_range": first}, {"request_range": {"key": _bytes(self._key(lease))}}]
 
-    @property
-    def _all(self) -> dict[str, Any]:
-        """The request for all keys of the queue, the oldest first."""
-        key, end = _range(self.prefix)
-        return {"key": key, "range_end": end, "sort_target": "CREATE", "sort_order": "ASCEND"}
-
     def _transact(self, body: Any, until: float) -> Queue:
         answer = self.gateway.ask("/v3/kv/txn", body, until)
         first, own = (_entries(one["response_range"]) for one in answer["responses"][-2:])
@@ -462,12 +454,8 @@ class EtcdStore(Store[Place]):
             # The election "a" also finds the keys of "a/b", and one of them is the oldest.
             everything = _entries(self.gateway.ask("/v3/kv/range", self._all, until))
             first = [entry for entry in everything if self._belongs(entry)]
-        return Queue(
-            first[0] if first else None,
-            own[0] if own else None,
-            answer["header"]["revision"],
-            answer["header"]["raft_term"],
-        )
+        revision, term = answer["header"]["revision"], answer["header"]["raft_term"]
+        return Queue(first[0] if first else None, own[0] if own else None, revision, term)
 
     def _belongs(self, entry: Entry) -> bool:
         return b"/" not in entry.key[len(self.prefix) :]
@@ -475,11 +463,6 @@ class EtcdStore(Store[Place]):
 
 def _bytes(value: bytes) -> str:
     return b64encode(value).decode()
-
-
-def _range(prefix: bytes) -> tuple[str, str]:
-    """Return the first key that begins with ``prefix``, and the first one after all of them."""
-    return _bytes(prefix), _bytes(prefix[:-1] + bytes([prefix[-1] + 1]))
 
 
 def _entries(answer: Any) -> list[Entry]:
@@ -499,7 +482,6 @@ class EtcdWatch(Watch):
 
     def __init__(self, election: Etcd, now: Now) -> None:
         self.ttl = election.seconds
-        self.range = _range(f"{election.name}/".encode())
         self.gateway = Gateway(election, now)
         self.since = 0  # the first revision that no watch has covered; 0 stands for the next one
         self.answers = False  # whether a member accepted the last watch
@@ -520,8 +502,7 @@ class EtcdWatch(Watch):
     def _changed(self, seconds: float) -> bool:
         """Watch for some seconds. A watch that ends early counts as a change."""
         until = clocks.monotonic() + seconds
-        key, end = self.range
-        create = {"key": key, "range_end": end, "filters": ["NOPUT"], "start_revision": self.since}
+        create = {**self.gateway.range, "filters": ["NOPUT"], "start_revision": self.since}
         covered = 0
         for message in self.gateway.messages(
             "/v3/watch", {"create_request": create}, seconds, self.ttl / DEADLINES_PER_TTL

@@ -36,7 +36,7 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
+from otpy._stores.http import Answer, Http, Urls, endpoints_of, frozen_urls
 from otpy._system import clocks
 from otpy._system.dates import utc_time
 from otpy.election._answers import Acquired, Holder, Lost, Taken
@@ -142,12 +142,12 @@ class KubernetesLease(StoreElection):
             **{one: checked_file(store, one, getattr(self, one)) for one in ("ca", "cert", "key")},
         }
         vars(self).update(checked)
-        Http(*self.connection()).check_files()
+        self.connection().check_files()
 
-    def connection(self) -> tuple[Endpoints, TlsFiles]:
-        """Return the API servers and the TLS settings. Raises ``BadArgument``."""
+    def connection(self) -> Http:
+        """Return a connection to the API servers that is not open yet. Raises ``BadArgument``."""
         servers = endpoints_of("KubernetesLease", self.server or (), None, True, "server")
-        return servers, TlsFiles(self.ca, self.cert, self.key)
+        return Http(servers, TlsFiles(self.ca, self.cert, self.key))
 
     def store(self, candidate: str, now: Now) -> "KubernetesStore":
         return KubernetesStore(self, candidate, now)
@@ -183,7 +183,7 @@ class Api:
     """The requests about one Lease."""
 
     def __init__(self, election: KubernetesLease, now: Now) -> None:
-        self.http = Http(*election.connection())
+        self.http = election.connection()
         self.name, self.now = election.name, now
         self.leases = f"/apis/coordination.k8s.io/v1/namespaces/{election.namespace}/leases"
         self.token = Credential("token", election.token, now)
@@ -302,9 +302,7 @@ class KubernetesStore(Store[OwnTerm]):
 
     def holder(self, timeout: float) -> Holder | None:
         lease = self.api.get(self.now() + timeout)
-        if lease is None or not _holder(lease):
-            return None
-        return Holder(_holder(lease), _token(lease))
+        return Holder(_holder(lease), _token(lease)) if lease and _holder(lease) else None
 
     def server_count(self) -> int:
         return self.api.http.route.servers

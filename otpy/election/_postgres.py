@@ -398,12 +398,13 @@ class PostgresStore(TableStore["Database"]):
         if self.deletes_row:
             self._delete(DELETE, until, token=session)
             return
+        release = partial(self.table.rows, token=session)
         try:
-            self._release(RELEASE + self.notify, session, until)
+            self.client.ask(partial(release, statement=RELEASE + self.notify), until)
         except StoreError as error:
             if not (self.notify and is_lasting(error)):
                 raise
-            self._release(RELEASE, session, until)
+            self.client.ask(partial(release, statement=RELEASE), until)
             self.notify = ""
             warn_of_refused_notices(error)
 
@@ -453,9 +454,6 @@ class PostgresStore(TableStore["Database"]):
         batch = "renew", self.schema, self.ttl, self.now
         value = self.name, token
         return self.client.ask_together(batch, self._renew_all, value, until, is_renewal=True)
-
-    def _release(self, statement: LiteralString, token: int, until: float) -> None:
-        self.client.ask(partial(self.table.rows, statement=statement, token=token), until)
 
     # These methods run in the worker that has the connection.
 

@@ -208,10 +208,5 @@ class Reports:
             )
 
     def _emit(self, event: str, token: int | None, **data: Any) -> None:
-        self.node.events.emit(
-            event,
-            election=self.label,
-            pid=pid_text(self.leader),
-            token=token,
-            **data,
-        )
+        pid = pid_text(self.leader)
+        self.node.events.emit(event, election=self.label, pid=pid, token=token, **data)

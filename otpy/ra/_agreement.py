@@ -160,8 +160,10 @@ class Agreement:
                 applying.checks.start_over()
             if before and before.stopped and not status.stopped:
                 applying.checks.compared = 0
-            if status.stopped and not self.stopped and not (before and before.stopped):
-                self.record_settled()
+            has_just_stopped = status.stopped and not (before and before.stopped)
+            if has_just_stopped and not self.stopped and applying.replicated.format == 2:
+                # The settled index goes into the log, because all members that know it may restart.
+                self.propose_once("settled", applying.replicated.index, pack(None))
             can_help = not self.stopped and not applying.checks.in_doubt
             if status.wants_copy and can_help and applying.replays.may_overrule(status.record):
                 applying.send_copy(member)
@@ -280,12 +282,6 @@ class Agreement:
             self.asked, self.asked_at = index, now
             self.send(applying.leader, wants=index)
         self.alarm.set(self.asked_at + ASK_INTERVAL)
-
-    def record_settled(self) -> None:
-        """Write the settled index into the log, because all members that know it may restart."""
-        replicated = self.applying.replicated
-        if replicated.format == 2:
-            self.propose_once("settled", replicated.index, pack(None))
 
     def decide(self, held: Held) -> None:
         """Find out what it means that ``apply`` has raised here on the next command."""

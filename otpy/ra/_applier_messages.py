@@ -23,8 +23,7 @@ class Batch(msgspec.Struct):
     commands: list[Command | None] = []  # the entries as the applier has read them
 
 
-@dataclass(slots=True)
-class Query:
+class Query(msgspec.Struct):
     """Call a function with the state as soon as the entry at ``index`` is applied."""
 
     caller: From
@@ -69,8 +68,7 @@ class ReadEntries:
         return [data for _, _, data in found] if whole else None
 
 
-@dataclass(slots=True)
-class Lead:
+class Lead(msgspec.Struct):
     """Begin or cease to do what the machine wants."""
 
     leads: bool
@@ -85,16 +83,14 @@ class HandOver:
     to: str
 
 
-@dataclass(slots=True)
-class Taken:
+class Taken(msgspec.Struct):
     """The state after ``index`` as bytes, for the member."""
 
     index: int
     data: bytes
 
 
-@dataclass(slots=True)
-class Event:
+class Event(msgspec.Struct):
     """A command that the leader makes, for the member. ``kind`` is as in ``Command``.
 
     With a ``term`` it is dropped unless the member still leads in that term.

@@ -4,7 +4,6 @@ A snapshot travels in pieces. Between two of them the receiver handles everythin
 votes, and follows a new leader.
 """
 
-from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
@@ -37,22 +36,15 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
 _read_head = msgspec.msgpack.Decoder(Head).decode
 
 
-@dataclass(slots=True)
-class Arriving:
-    """The snapshot that a member is receiving."""
-
-    head: bytes
-    pieces: list[bytes] = field(default_factory=list[bytes])
-    count: int = 0  # bytes so far
-
-
 class Transfers:
     """The snapshots that a member sends and receives."""
 
     def __init__(self, addresses: Addresses, raft: Raft, disk: Disk) -> None:
         self.addresses, self.raft, self.disk = addresses, raft, disk
         self.sending: dict[str, Pid] = {}
-        self.arriving: Arriving | None = None
+        self.head = b""  # that of the snapshot that is arriving
+        self.pieces: list[bytes] = []
+        self.count = 0  # bytes so far
 
     def send(self, to: str, term: int) -> None:
         """Send the latest snapshot to a member, by a process that may wait.
@@ -91,19 +83,18 @@ class Transfers:
                 pass
             case _:
                 return None
-        arriving = self.arriving
         if start == 0:
-            arriving = self.arriving = Arriving(head)
-        if arriving is None or arriving.head != head or arriving.count != start:
+            self.head, self.pieces, self.count = head, [], 0
+        if self.head != head or self.count != start:
             return None
-        arriving.pieces.append(piece)
-        arriving.count += len(piece)
+        self.pieces.append(piece)
+        self.count += len(piece)
         try:
             about = _read_head(head)
         except msgspec.MsgspecError:
             return None
-        if arriving.count < about.size:
+        if self.count < about.size:
             return None
-        self.arriving = None
-        data = b"".join(arriving.pieces)
+        data = b"".join(self.pieces)
+        self.head, self.pieces, self.count = b"", [], 0
         return Install(about.term, about.sender, about.index, about.index_term, about.members, data)

@@ -175,11 +175,6 @@ class Elections(State):
 
     # Time.
 
-    def check_election(self) -> None:
-        """Stand for election when no leader was heard for too long."""
-        if self.role != "leader" and self.now >= self.elect_at:
-            self.ask_before()
-
     def check_quorum(self) -> None:
         """Step down if no majority was heard within the shortest election timeout."""
         if self.role != "leader":

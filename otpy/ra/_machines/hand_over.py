@@ -51,7 +51,8 @@ class HandOver(Replication):
         """Ask the successor as soon as it has everything; end when somebody leads."""
         handing = self.handing
         if handing is None:
-            self._flee_from_disk()
+            if self.role == "leader" and self.disk_hangs() and (others := self.others()):
+                self.hand_over(None, max(others, key=lambda name: self.peers[name].match))
         elif self.term > handing.term and self.leader is not None:
             self._end_hand_over("ok" if self.leader == handing.to else "another_leads")
         elif self.now >= handing.until:
@@ -68,8 +69,3 @@ class HandOver(Replication):
                 handing.asked_at = self.now
                 self.beat()
                 self.send(handing.to, TakeOver(self.term, self.me))
-
-    def _flee_from_disk(self) -> None:
-        """Hand over to the best member if the own disk hangs."""
-        if self.role == "leader" and self.disk_hangs() and (others := self.others()):
-            self.hand_over(None, max(others, key=lambda name: self.peers[name].match))

@@ -91,8 +91,10 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         """Do what is due."""
         self.event(now, draw)
         self.check_quorum()
-        self.check_election()
-        self.heartbeat()
+        if self.role != "leader" and now >= self.elect_at:
+            self.ask_before()
+        if self.role == "leader" and now >= self.beat_at:
+            self.beat()
         self.keep_commit()
         return self.settle()
 

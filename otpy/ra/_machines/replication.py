@@ -30,11 +30,6 @@ class Replication(State):
 
     # Leaders.
 
-    def heartbeat(self) -> None:
-        """Send each member an empty message, if it is time."""
-        if self.role == "leader" and self.now >= self.beat_at:
-            self.beat()
-
     def beat(self) -> None:
         """Send heartbeats at once; they also repeat what may have been lost.
 

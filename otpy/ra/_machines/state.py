@@ -150,46 +150,40 @@ class Apply(msgspec.Struct):
     entries: list[Entry]
 
 
-@dataclass(slots=True)
-class Load:
+class Load(msgspec.Struct):
     """Replace the state by that of a snapshot."""
 
     snapshot: Snapshot
 
 
-@dataclass(slots=True)
-class SendSnapshot:
+class SendSnapshot(msgspec.Struct):
     """Send the latest snapshot on the disk to a member, as ``Install`` in this term."""
 
     to: str
     term: int
 
 
-@dataclass(slots=True)
-class Read:
+class Read(msgspec.Struct):
     """Answer these reads as soon as the entry at ``index`` is applied."""
 
     keys: list[Any]
     index: int
 
 
-@dataclass(slots=True)
-class ReadsLost:
+class ReadsLost(msgspec.Struct):
     """The member does not lead any more; another one must be asked for these reads."""
 
     keys: list[Any]
 
 
-@dataclass(slots=True)
-class Done:
+class Done(msgspec.Struct):
     """A change of members, or a hand-over, ended with this result."""
 
     key: Any
     result: Any
 
 
-@dataclass(slots=True)
-class RoleChanged:
+class RoleChanged(msgspec.Struct):
     """The member's role, its term or the leader that it knows has changed."""
 
     role: Role
@@ -197,8 +191,7 @@ class RoleChanged:
     leader: str | None
 
 
-@dataclass(slots=True)
-class Forgot:
+class Forgot(msgspec.Struct):
     """A member has lost entries that it had acknowledged, up to ``index``."""
 
     name: str

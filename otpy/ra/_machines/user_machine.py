@@ -213,6 +213,7 @@ MachineEffect = (
 )
 EFFECTS = get_args(MachineEffect)
 Role = Literal["leader", "follower", "eol"]
+StoredReplies = dict[int, bytes | tuple[str] | None]
 
 
 # Commands that the leader makes. ``apply`` gets them like any other.
@@ -435,7 +436,7 @@ class Copy(msgspec.Struct, array_like=True, omit_defaults=True):
     version: int
     state: bytes
     watches: bytes  # the timers and monitors
-    sessions: list[tuple[str, float, dict[int, bytes | tuple[str] | None]]]
+    sessions: list[tuple[str, float, StoredReplies]]
     verdicts: Kept
     unconfirmed: Unconfirmed = {}
 
@@ -556,14 +557,10 @@ class Replicated:
                 for client, (time, replies) in self.sessions.items()
             ]
             return self.encode((self.index, self.version, self.state, old, timers, monitors))
-        sessions = [
-            (
-                client,
-                time,
-                {n: (r.error,) if isinstance(r, Failure) else r for n, r in all_.items()},
-            )
-            for client, (time, all_) in self.sessions.items()
-        ]
+        sessions: list[tuple[str, float, StoredReplies]] = []
+        for client, (time, replies) in self.sessions.items():
+            stored = {n: (r.error,) if isinstance(r, Failure) else r for n, r in replies.items()}
+            sessions.append((client, time, stored))
         state, watches = self.encode(self.state), self.encode((timers, monitors))
         kept = self.verdicts.kept()
         copy = Copy(self.index, self.version, state, watches, sessions, kept, self.unconfirmed)
@@ -591,32 +588,26 @@ class Replicated:
         """Read a copy, and return its unconfirmed commands, which a rebuild must not take."""
         content = unmarked(data)
         unconfirmed: Unconfirmed = {}
-        sessions: list[tuple[str, float, Replies]]
+        sessions: OrderedDict[str, tuple[float, Replies]] = OrderedDict()
         if content is None:
             index, version, state, old, timers, monitors = self.decode(data)
             machine, encode = self.machine_of(version), self.encoders[1]
-            sessions = [
-                (client, time, {n: r if isinstance(r, Failure) else encode(r) for n, r in all_})
-                for client, time, all_ in old
-            ]
+            for client, time, pairs in old:
+                replies: Replies = {n: r if isinstance(r, Failure) else encode(r) for n, r in pairs}
+                sessions[client] = time, replies
         else:
             copy = _read_copy(content)
             index, version, machine = copy.index, copy.version, self.machine_of(copy.version)
             state, (timers, monitors) = self.decode(copy.state), self.decode(copy.watches)
-            sessions = [
-                (
-                    client,
-                    time,
-                    {n: Failure(*r) if isinstance(r, tuple) else r for n, r in all_.items()},
-                )
-                for client, time, all_ in copy.sessions
-            ]
+            for client, time, stored in copy.sessions:
+                replies = {n: Failure(*r) if isinstance(r, tuple) else r for n, r in stored.items()}
+                sessions[client] = time, replies
             self.verdicts.restore(copy.verdicts)
             unconfirmed = copy.unconfirmed
         self.format = 1 if content is None else 2
         self.encode = self.encoders[self.format]
         self.index, self.version, self.machine, self.state = index, version, machine, state
-        self.sessions = OrderedDict((client, (time, all_)) for client, time, all_ in sessions)
+        self.sessions = sessions
         self.timers = dict(timers)
         self.monitors = {
             (what[0] if is_tuple(what) else what): not is_tuple(what) for what in monitors
