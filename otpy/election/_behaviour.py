@@ -173,7 +173,6 @@ class LeaderLoop(Loop):
         return super()._run(callback, message, item)
 
     def begin_ticks(self) -> None:
-        """Begin to call ``handle_tick``, but only in a term."""
         if self.lease is not None:
             super().begin_ticks()
 
@@ -280,7 +279,6 @@ class LeaderLoop(Loop):
         return self._follow(result, notice)
 
     def _warn_of_backlog(self) -> None:
-        """Log a warning if messages are still queued when the leader surrenders."""
         count = 0 if self.is_internal else sum(map(self._is_for_follower, queued(self.proc)))
         if count:
             LOG.warning(

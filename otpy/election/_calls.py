@@ -43,7 +43,6 @@ class KnownLeader:
         process.spawn(self.look_up)
 
     def look_up(self) -> None:
-        """Ask the store, and wait for its answer."""
         try:
             self.pid, self.failure = _pid_of(look_up(self.election, LOOKUP_TIMEOUT)), None
         except StoreError as error:
@@ -77,7 +76,6 @@ def _pid_of(holder: Holder | None) -> Pid | None:
 def call_leader(
     election: StoreElection, request: Any, timeout: float | None, called: tuple[Any, ...]
 ) -> Any:
-    """Do what ``election.call`` does."""
     if election.is_local:
 
         def find_here() -> Pid | None:

@@ -45,7 +45,6 @@ SAME_NAME = "a child's name= and election= are the same Global; keep one of the 
 
 
 def check_election(election: object) -> None:
-    """Raise ``BadChildSpec`` unless the value is an election."""
     if not isinstance(election, (StoreElection, Global)):
         raise BadChildSpec(
             ("invalid_election", shown(election)),
@@ -55,7 +54,6 @@ def check_election(election: object) -> None:
 
 
 def check_child(spec: ElectedSpec) -> None:
-    """Raise ``BadChildSpec`` if a child cannot run under its election."""
     election = spec.election
     check_election(election)
     if spec.restart == "temporary":

@@ -207,7 +207,6 @@ class Gateway:
                 yield self._checked(Answer(status, line, HTTPMessage()))
 
     def forget_token(self) -> None:
-        """Authenticate again before the next request."""
         self._token = None
 
     def _post(
@@ -329,13 +328,10 @@ class Queue:
 
     @property
     def leads(self) -> bool:
-        """True if the candidate's own key is the first."""
         return self.own is not None and self.own == self.first
 
 
 class EtcdStore(Store[Place]):
-    """The requests of one candidate."""
-
     def __init__(self, election: Etcd, candidate: str, now: Now) -> None:
         self.ttl = math.ceil(election.seconds)
         self.waits = election.seconds * RENEWAL_WAIT

@@ -211,12 +211,10 @@ class Spread(Replaceable):
 
     @property
     def ttl(self) -> float:
-        """The seconds after which a silent leader is replaced."""
         return self.election.seconds
 
     @property
     def schema(self) -> str | None:
-        """The schema of the election's table."""
         return getattr(self.election, "schema", None)
 
     @property

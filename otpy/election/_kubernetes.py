@@ -205,7 +205,6 @@ class Api:
         return None if answer.status == 409 else answer.json
 
     def headers(self) -> dict[str, str]:
-        """Return the headers that say whose request it is."""
         token = self.token.get()
         return {} if token is None else {"Authorization": f"Bearer {token}"}
 
@@ -232,8 +231,6 @@ class Api:
 
 
 class KubernetesStore(Store[OwnTerm]):
-    """The requests of one candidate."""
-
     def __init__(self, election: KubernetesLease, candidate: str, now: Now) -> None:
         self.api = Api(election, now)
         self.ttl = int(election.seconds)

@@ -235,7 +235,6 @@ class LockKeeper:
 
 
 def has_code(term: Term) -> bool:
-    """Return whether a process of a term lives, or its code still runs."""
     return bool(term.members or term.running())
 
 

@@ -157,8 +157,6 @@ class TooLong:
 
 
 class MySQLStore(TableStore["Primary"]):
-    """The requests of one candidate; its session is the token."""
-
     def __init__(self, election: MySQL, candidate: str, now: Now) -> None:
         super().__init__(election, primary_of, election.url, candidate, now)
         self._microseconds = round(self.ttl * MICROSECONDS)
@@ -231,7 +229,6 @@ class MySQLStore(TableStore["Primary"]):
         return {name.decode(): token for result in results for name, token in result.rows}
 
     def _check(self, until: float) -> None:
-        """Create the table if it is missing, check its format, and warn of risky settings."""
         ensure_table(partial(self._exists, until), partial(self.ask, SCHEMA, until), ADVICE)
         self.client.ask(_check_settings, until)
         self._is_checked = True

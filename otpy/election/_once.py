@@ -170,7 +170,6 @@ class Turn(ChildCandidate):
         return result
 
     def still_runs(self) -> bool:
-        """Return whether the function's code of an earlier term has not stopped yet."""
         return self.latest_run is not None and has_code(self.latest_run)
 
     def find_cause(self) -> None:

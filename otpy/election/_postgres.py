@@ -382,8 +382,6 @@ class Table:
 
 
 class PostgresStore(TableStore["Database"]):
-    """The requests of one candidate; its session is the token."""
-
     def __init__(self, election: Postgres, candidate: str, now: Now) -> None:
         super().__init__(election, database_of, election.url, candidate, now)
         self.schema = election.schema

@@ -40,7 +40,6 @@ def listen(url: Url, direct: Url | None, timeout: float, listener: Listener) -> 
 
 
 def warn_of_refused_notices(error: StoreError) -> None:
-    """Warn that the server refuses LISTEN or NOTIFY."""
     warn_once(current().node, "refused_election_notices", f"{NO_NOTICES}: {error}", LOG)
 
 

@@ -150,8 +150,6 @@ class Reply(NamedTuple):
 
 
 class RedisStore(SharedStore["Primary"]):
-    """The requests of one candidate; its session is the token."""
-
     def __init__(self, election: Redis, candidate: str, now: Now) -> None:
         super().__init__(election, primary_of, election.url, candidate, now)
         self._is_checked = False

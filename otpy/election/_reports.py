@@ -26,7 +26,6 @@ WITHOUT_HOLDER = (Blocked, Delayed, Undecided, Unrenewed)
 
 
 def cause_text(error: Exception) -> str:
-    """Return why a request has failed, for a message."""
     return text_of(error, MAX_CAUSE) if isinstance(error, StoreError) else shown(error)
 
 
@@ -152,7 +151,6 @@ class Reports:
             )
 
     def _update_former_leader(self, answer: object) -> None:
-        """Report that a former leader's transaction blocks this candidate, or clear the report."""
         if isinstance(answer, Blocked):
             text = (
                 f"{self.node.name} cannot lead {shown(self.name)} yet, because a transaction of a "
@@ -183,7 +181,6 @@ class Reports:
         self._check_token(term.token)
 
     def renewal_failed(self, token: int | None, until: float, error: Exception) -> None:
-        """Report how long a term still lasts that could not be renewed."""
         left = None if until == FOREVER else max(0.0, until - self.node.clock.boottime())
         self._emit("renewal_failed", token, seconds_left=left, reason=cause_text(error))
 

@@ -100,7 +100,6 @@ class Agreement:
     # Time.
 
     def check(self) -> None:
-        """Do what is due."""
         self.alarm.cancel()
         checks, now = self.applying.checks, self.node.clock.now()
         if now >= self.retry_at:
@@ -134,7 +133,6 @@ class Agreement:
                 process.send(At(applying.cluster, name), message, nosuspend=True, noconnect=True)
 
     def hear(self, message: Sequence[Any]) -> None:
-        """Handle a message of another member."""
         match message:
             case ("ra_status", _, _, bytes(data)):
                 try:
@@ -338,7 +336,6 @@ class Agreement:
         self.alarm.set(self.retry_at)
 
     def go_on(self) -> None:
-        """Note that the member applies commands again."""
         applying = self.applying
         self.results.held = None
         self.retry_at = self.copy_at = float("inf")

@@ -77,12 +77,10 @@ NOTHING = encode_released(None)
 
 
 def send_if_connected(to: Any, message: Any) -> None:
-    """Send a message, unless the node of its receiver is not connected."""
     process.send(to, message, noconnect=True)
 
 
 def cast_if_connected(to: Any, message: Any) -> None:
-    """Cast a message, unless the node of its receiver is not connected."""
     node = current().node
     if not isinstance(to, (Pid, At)) or node.is_here(to) or to.node in node.peers:
         gen_server.cast(to, message)

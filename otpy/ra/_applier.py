@@ -133,7 +133,6 @@ class Activity:
 
 
 def activity_text(what: Any) -> str:
-    """Return a string that names a command or a query."""
     match what:
         case (int(index), bytes(data)):
             command = read_command(data)
@@ -164,8 +163,6 @@ class Setup:
 
 
 class Applier(GenServer["Applying"]):
-    """The process."""
-
     _otpy_kind = "pooled"
 
     def init(self, arg: Setup) -> Ok["Applying"]:
@@ -622,7 +619,6 @@ class Applying:
     # Queries.
 
     def query(self, query: Query) -> None:
-        """Answer a query now, or when its index is applied."""
         if self.agreement.stopped:
             self.answering.reply(query.caller, ("stopped", self.agreement.stopped))
             return
@@ -648,7 +644,6 @@ class Applying:
             activity.note(query.function, seconds)
 
     def answer_waiting(self) -> None:
-        """Answer the queries whose index is applied now."""
         if self.waiting:
             waiting, self.waiting = self.waiting, []
             for query in waiting:

@@ -38,7 +38,6 @@ class Copies:
         self.due, self.weight = (index // entries + 1) * entries, weight
 
     def copy_state(self) -> None:
-        """Take a snapshot, or a checkpoint if the machine keeps its log."""
         if self.replicated.machine.keeps_log:
             self.take_checkpoint()
         else:

@@ -60,7 +60,6 @@ class WriteRequest(msgspec.Struct):
     done: Callable[[int], None]
 
     def keep_promises(self) -> None:
-        """Send the messages that the write backs."""
         for promise in self.write.promises:
             self.send(promise.to, promise.message)
 

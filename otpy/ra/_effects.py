@@ -115,7 +115,6 @@ class Effects:
             LOG.error("%s: the effect %s raised: %s", self.cluster, shown(effect), text_of(error))
 
     def send(self, effect: SendMessage) -> None:
-        """Send a message, in the form that the machine wants."""
         to, message = effect.to, effect.message
         if effect.event:
             message = MachineEvent(At(self.cluster, self.node.name), message)
@@ -126,7 +125,6 @@ class Effects:
         self.applying.backlog.send(node, send, to, message)
 
     def read_log(self, effect: ReadLog) -> None:
-        """Give commands of the log to the machine's function, and carry out what it returns."""
         if not all(is_whole(index, 1) for index in effect.indexes):
             raise BadArgument("expected the indexes of commands")
         epochs = self.replicated.epochs
@@ -149,7 +147,6 @@ class Effects:
             process.send_after(current().pid, "tick", TICK_INTERVAL)
 
     def tick(self) -> None:
-        """Call the machine's ``tick`` on the leader, and ``handle_aux`` on every member."""
         self.ticks = False
         self.keep_ticking()
         if self.applying.agreement.stopped:
@@ -188,7 +185,6 @@ class Effects:
         self.applying.copies.copy_as_wanted()
 
     def run_aux(self, request: AuxCommand) -> None:
-        """Give a command to the machine's ``handle_aux``, and carry out what it returns."""
         applying, machine = self.applying, self.replicated.machine
         name = f"{type(machine).__qualname__}.handle_aux"
         names, index = applying.nodes, index_of(self.replicated.epochs, self.replicated.index)

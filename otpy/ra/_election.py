@@ -123,8 +123,6 @@ class Session:
 
 
 class RaftStore(Store[Session]):
-    """The requests of one candidate."""
-
     def __init__(self, election: Raft, candidate: str, now: Now) -> None:
         self.election, self.candidate, self.now = election, candidate, now
 

@@ -35,7 +35,6 @@ class Reporter:
         LOG.info("%s on %s: %s", self.addresses.cluster, self.addresses.node.name, text)
 
     def role_changed(self, role: Role, term: int, leader: str | None) -> None:
-        """Emit ``raft_role_changed``, and log a new leader or the own removal."""
         node = self.addresses.node
         follower = "follows" if leader is not None else "leader_lost"
         reasons = {"leader": "elected", "removed": "removed", "follower": follower}
@@ -152,7 +151,6 @@ def _report_missing(problem: Problem, cluster: str, silent: Sequence[str]) -> No
 
 
 def report_forgotten(cluster: str, node: str, index: int) -> None:
-    """Log that a member lacks what it has acknowledged."""
     LOG.error(
         "the member of the Raft cluster %r on %s has lost entries up to %d that it had "
         "acknowledged, and gets them again. Was its folder restored from a backup? That can lose "

@@ -47,8 +47,6 @@ def check_alias(alias: str) -> None:
 
 
 class DjangoGuard(Guard):
-    """The fence for one thread's connection."""
-
     def __init__(self, database: Any, transaction: Transaction) -> None:
         insists = database.alias in INSISTED
         super().__init__(database.connection, transaction, database.vendor, insists)

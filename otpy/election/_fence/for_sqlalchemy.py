@@ -36,7 +36,6 @@ def address_of(engine: Engine) -> str:
 
 
 def check_engine(engine: Engine) -> None:
-    """Raise ``BadArgument`` unless an engine can be fenced."""
     name, driver = engine.dialect.name, engine.dialect.driver
     if name != "sqlite" and not (name == "postgresql" and driver in DRIVERS):
         raise unsupported(f"{name}+{driver}")

@@ -349,7 +349,6 @@ class Guard(ABC):
     # Errors.
 
     def refuse_two_phases(self) -> None:
-        """Refuse a two-phase transaction with ``BadArgument`` if the calling code is fenced."""
         if self.needed_marks():
             raise BadArgument(
                 "the fence cannot cover a two-phase transaction, which outlives its connection. "
@@ -393,7 +392,6 @@ def values_of(row: Any) -> Sequence[Any]:
 
 
 def unsupported(what: str) -> BadArgument:
-    """Return the error for a database or driver that cannot be fenced."""
     return BadArgument(
         "the fence works with PostgreSQL, through psycopg, psycopg2, asyncpg or pg8000, and with "
         f"SQLite, but not with {what}. Instead, send election.lease().token with your writes, and "

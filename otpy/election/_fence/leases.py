@@ -153,7 +153,6 @@ def _check(term: Term, text: str) -> None:
 
 
 def _is_ticking(term: Term) -> bool:
-    """Return whether a term is that of a ``Global`` server which is in a tick."""
     ticker = getattr(term.holder.server, "ticker", None)
     is_global = isinstance(term, NameTerm) and isinstance(term.given, Global)
     return is_global and ticker is not None and ticker.is_running

@@ -29,7 +29,6 @@ class Mark:
 
     @cached_property
     def place(self) -> Place:
-        """The table with the row."""
         return Place(self.server, self.database, self.schema, self.table)
 
     @property

@@ -34,7 +34,6 @@ def text_of(statement: Any) -> str:
 
 
 def first_word(text: str) -> str:
-    """Return the first keyword of a statement, in capitals."""
     found = FIRST_WORD.match(text)
     return found[1].upper() if found else ""
 
@@ -50,7 +49,6 @@ def is_control(text: str) -> bool:
 
 
 def is_write(text: str) -> bool:
-    """Return whether a statement inserts, updates or deletes rows."""
     return WRITES.match(_bare(text)) is not None
 
 

@@ -36,7 +36,6 @@ def attempts(until: float) -> Iterator[None]:
 
 
 def running_pool(open_link: Callable[[Url], Link], url: Url) -> Pool | None:
-    """Return the current node's pool for a URL, if it has one."""
     pool = current().node.own(Services).running.get((open_link, url_key(url)))
     return pool if isinstance(pool, Pool) else None
 
@@ -50,7 +49,6 @@ class Client[L: Link]:
 
     @property
     def server_count(self) -> int:
-        """The number of servers that a request may begin with."""
         pool = running_pool(self.open_link, self.url)
         return max(self.open_link(self.url).server_count, 1 if pool is None else pool.server_count)
 

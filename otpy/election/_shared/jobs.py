@@ -87,7 +87,6 @@ class Jobs:
         self._numbers = itertools.count()
 
     def add(self, request: Request, expects_others: bool) -> None:
-        """Add a request to its batch, or as a new job."""
         job = self._open.get(request.batch)
         if job is not None and len(job.requests) < MAX_BATCH:
             job.requests.append(request)
@@ -126,7 +125,6 @@ class Jobs:
             request.is_sent = True
 
     def take_all(self) -> Iterator[Request]:
-        """Remove all jobs, and yield their requests."""
         for heap in (self._renewals, self._others):
             while heap:
                 yield from self._pop(heap).requests

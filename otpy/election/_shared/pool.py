@@ -65,7 +65,6 @@ class Worker:
 
     @property
     def renews(self) -> bool:
-        """True while the worker runs a batch of renewals."""
         return self.job is not None and self.job.is_renewal
 
 
@@ -87,8 +86,6 @@ class Finished:
 
 
 class Pool(Service):
-    """The state of the pool for one URL."""
-
     def __init__(self, address: Hashable, open_link: Callable[[], Link]) -> None:
         super().__init__(address)
         self.open_link = open_link
@@ -101,7 +98,6 @@ class Pool(Service):
 
     @property
     def limit(self) -> int:
-        """The number of connections that the pool may have."""
         return min(CONNECTIONS, len(self.candidates))
 
     def handle(self, message: object) -> None:

@@ -89,7 +89,6 @@ class Services:
         self._lock = RLock()
 
     def find(self, key: Hashable, make: Callable[[], Service]) -> Service:
-        """Return the service with this key, and start it if it does not run."""
         me = current()
         with self._lock:
             service = self.running.get(key)

@@ -49,7 +49,6 @@ class SharedStore[L: Link](Store[int]):
         """Do what ``acquire`` does, by a deadline on the monotonic clock."""
 
     def is_free(self, timeout: float) -> bool:
-        """Return whether the key has no holder."""
         return self.holder(timeout) is None
 
     def server_count(self) -> int:
@@ -123,7 +122,6 @@ class TableStore[L: Link](SharedStore[L], RowStore):
 
 
 def warn_of_risks(risks: Sequence[str], server: str) -> None:
-    """Warn of the settings with which a server could elect two leaders."""
     for risk in risks:
         text = f"an election may have two leaders, because of {server}: {risk}"
         warn_once(current().node, "unsafe_election_database", text, LOG)

@@ -69,7 +69,6 @@ class Balancers(dict[Hashable, "Balancer"]):
 
 
 def balancer_of(election: StoreElection) -> "Balancer":
-    """Return the current node's balancer for the table of an election."""
     balancers = current().node.own(Balancers)
     key = election._otpy_address, getattr(election, "schema", None)
     if key not in balancers:
@@ -101,7 +100,6 @@ class Balancer:
 
     @property
     def interval(self) -> float:
-        """The seconds between two reads of the table."""
         return INTERVAL + INTERVAL_PER_ELECTION * len(self.stores)
 
     @property
@@ -141,7 +139,6 @@ class Balancer:
                 del self.node.own(Balancers)[self.key]
 
     def term_began(self, elector: Elector) -> None:
-        """Note that a candidate leads."""
         name = self.stores[elector].name
         self.led[name] = elector
         self.taking.discard(name)

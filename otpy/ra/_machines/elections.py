@@ -22,8 +22,6 @@ from otpy.ra._machines.state import Progress, State
 
 
 class Elections(State):
-    """The part of a member that elects."""
-
     __slots__ = ()
 
     def may_stand(self) -> bool:
@@ -45,7 +43,6 @@ class Elections(State):
         return (last_term, last) >= max(own, born)
 
     def has_won(self) -> bool:
-        """Return whether the votes are those of a majority."""
         return len(self.votes.intersection(self.members.voters)) >= self.members.majority
 
     # Standing for election.

@@ -16,13 +16,10 @@ from otpy.ra._machines.state import Done, HandingOver
 
 
 class HandOver(Replication):
-    """The part of a member that hands leadership over."""
-
     __slots__ = ()
 
     @property
     def takes_commands(self) -> bool:
-        """True if the member leads, and is not handing over."""
         return self.role == "leader" and self.handing is None
 
     def hand_over(self, key: Any, to: str) -> None:

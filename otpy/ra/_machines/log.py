@@ -56,7 +56,6 @@ class Log:
         return self.entries[at][0] if 0 <= at < len(self.entries) else None
 
     def between(self, first: int, last: int) -> list[Entry]:
-        """Return the entries from ``first`` to ``last``."""
         return self.entries[first - self.base - 1 : last - self.base]
 
     def latest(self, index: int, term: int) -> int:
@@ -65,7 +64,6 @@ class Log:
         return self.base + count
 
     def members_at(self, index: int) -> Membership:
-        """Return the membership that was in force at an index."""
         return next(
             (members for first, members in reversed(self.memberships) if first <= index),
             self.memberships[0][1],

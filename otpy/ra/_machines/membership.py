@@ -25,8 +25,6 @@ from otpy.ra._machines.state import Done, Progress, Vote, Wanted
 
 
 class Members(Replication):
-    """The part of a member that changes the membership."""
-
     __slots__ = ()
 
     def change_members(self, wanted: Wanted) -> None:
@@ -43,7 +41,6 @@ class Members(Replication):
         return bool(there.voters) and self.me not in (*there.names, *self.members.names)
 
     def may_change(self) -> bool:
-        """Return whether a change may begin now."""
         return self.log.memberships[-1][0] <= self.commit and self.first <= self.commit
 
     def settle_members(self) -> None:

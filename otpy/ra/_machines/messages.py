@@ -33,12 +33,10 @@ class Membership(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All members."""
         return (*self.voters, *self.joining)
 
     @property
     def majority(self) -> int:
-        """The number of voters that a decision needs."""
         return len(self.voters) // 2 + 1
 
 

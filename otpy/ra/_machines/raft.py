@@ -57,7 +57,6 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         return self.settle()
 
     def receive(self, message: Message, now: float, draw: float) -> list[Effect]:
-        """Handle a message of another member."""
         self.event(now, draw)
         self._receive(message)
         return self.settle()
@@ -88,7 +87,6 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
                 assert_never(message)
 
     def tick(self, now: float, draw: float) -> list[Effect]:
-        """Do what is due."""
         self.event(now, draw)
         self.check_quorum()
         if self.role != "leader" and now >= self.elect_at:

@@ -13,8 +13,6 @@ from otpy.ra._machines.state import Read, ReadsLost
 
 
 class Reads(Replication):
-    """The part of a member that confirms reads."""
-
     __slots__ = ()
 
     def ask_to_read(self, keys: list[Any]) -> None:

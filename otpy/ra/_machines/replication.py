@@ -24,8 +24,6 @@ LAST_PAUSE = 60.0  # seconds between two tries to send a snapshot, at most
 
 
 class Replication(State):
-    """The part of a member that replicates."""
-
     __slots__ = ()
 
     # Leaders.
@@ -124,7 +122,6 @@ class Replication(State):
         return self.stored if name == self.me else self.peers[name].match
 
     def on_appended(self, message: Appended) -> None:
-        """Note what a member has."""
         peer = self._on_answer(message)
         if peer is None:
             return

@@ -14,8 +14,6 @@ from otpy.ra._machines.state import Load, State
 
 
 class Snapshots(State):
-    """The part of a member that takes and installs snapshots."""
-
     __slots__ = ()
 
     def resume(self, index: int, term: int) -> bool:

@@ -352,11 +352,9 @@ class State:
         return [name for name in self.members.voters if name != self.me]
 
     def disk_hangs(self) -> bool:
-        """Return whether the oldest write takes too long."""
         return bool(self.writes) and self.now - self.writes[0].since > self.timings.disk
 
     def event(self, now: float, draw: float) -> None:
-        """Note the time of an event and its random number, from 0 to 1."""
         self.now, self.draw = now, draw
 
     def send(self, to: str, message: Message) -> None:
@@ -403,7 +401,6 @@ class State:
         return first
 
     def overwrite(self, first: int, entries: Sequence[Entry]) -> None:
-        """Replace the entries from ``first`` on."""
         assert first > self.commit, "a committed entry would be replaced"
         self.log.cut(first)
         self.stored = min(self.stored, first - 1)

@@ -105,11 +105,9 @@ class Verdicts:
         self.undecided = [one for one in self.undecided if one[0] >= term]
 
     def kept(self) -> Kept:
-        """Return what a snapshot keeps."""
         return self.last_verdict, self.codes, self.seals
 
     def restore(self, kept: Kept) -> None:
-        """Add what a snapshot has kept."""
         self.last_verdict = max(self.last_verdict, kept[0])
         self.codes = kept[1] | self.codes
         self.seals = kept[2] | self.seals
