@@ -4,6 +4,7 @@ A node remembers the leader that a store has named, and asks again only after a 
 process asks for all callers of the node, so a hand-over costs the store a few requests.
 """
 
+from functools import partial
 from typing import Any
 
 from otpy import gen_server, process
@@ -11,7 +12,7 @@ from otpy._behaviours._singleton.handover import call_waiting
 from otpy._runtime._current import current
 from otpy._runtime.node import Node
 from otpy.election._requests import look_up
-from otpy.election.store import Holder, StoreElection
+from otpy.election.store import StoreElection
 from otpy.terms.errors import CallExit, StoreError, StoreRefused
 from otpy.terms.handover import Proof
 from otpy.terms.names import pid_from_stored
@@ -44,7 +45,7 @@ class KnownLeader:
 
     def look_up(self) -> None:
         try:
-            self.pid, self.failure = _pid_of(look_up(self.election, LOOKUP_TIMEOUT)), None
+            self.pid, self.failure = _leader_of(self.election, LOOKUP_TIMEOUT), None
         except StoreError as error:
             self.failure = error
         self.lookups += 1
@@ -68,7 +69,8 @@ class KnownLeaders:
         return known
 
 
-def _pid_of(holder: Holder | None) -> Pid | None:
+def _leader_of(election: StoreElection, timeout: float) -> Pid | None:
+    holder = look_up(election, timeout)
     found = None if holder is None else pid_from_stored(holder.candidate)
     return found if isinstance(found, Pid) else None
 
@@ -77,10 +79,7 @@ def call_leader(
     election: StoreElection, request: Any, timeout: float | None, called: tuple[Any, ...]
 ) -> Any:
     if election.is_local:
-
-        def find_here() -> Pid | None:
-            return _pid_of(look_up(election, 0.0))
-
+        find_here = partial(_leader_of, election, 0.0)
         return call_waiting(gen_server.call, find_here, request, timeout, called, Proof.LEADER)
     node = current().node
     known = node.own(KnownLeaders).of(node, election)

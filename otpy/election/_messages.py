@@ -9,8 +9,9 @@
 | ``Stalled``                           | the node, when ``stall_limit`` is over   |
 """
 
-from dataclasses import dataclass
 from typing import Any, Literal
+
+from msgspec import Struct
 
 from otpy.election._answers import Holder, Taken
 from otpy.terms.errors import StoreRefused
@@ -19,8 +20,7 @@ Request = Literal["acquire", "renew", "release", "holder", "withdraw"]
 Why = Literal["resigned", "expired", "key_gone", "other_holder", "stopped", "stalled"]
 
 
-@dataclass(eq=False, slots=True)
-class TermRecord:
+class TermRecord(Struct, eq=False):
     """A term of a leader. Other threads read ``until`` to learn whether it still lasts."""
 
     token: int | None
@@ -31,52 +31,44 @@ class TermRecord:
 # Messages.
 
 
-@dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(Struct, frozen=True):
     """The result of the request with that number, or the error that it raised."""
 
     number: int
     result: Any = None
 
 
-@dataclass(frozen=True, slots=True)
-class CheckHolder:
+class CheckHolder(Struct, frozen=True):
     """The holder may have changed."""
 
 
-@dataclass(frozen=True, slots=True)
-class Surrendered:
+class Surrendered(Struct, frozen=True):
     """The candidate's ``surrendered`` has returned, and the processes of its term have ended."""
 
 
-@dataclass(frozen=True, slots=True)
-class Resign:
+class Resign(Struct, frozen=True):
     """The candidate does not want to lead any more."""
 
 
-@dataclass(frozen=True, slots=True)
-class EndTerm:
+class EndTerm(Struct, frozen=True):
     """Tells the elector to stop renewing a term, because the candidate is surrendering."""
 
     term: TermRecord
     why: Why
 
 
-@dataclass(frozen=True, slots=True)
-class Stalled:
+class Stalled(Struct, frozen=True):
     """A callback of the candidate has exceeded ``stall_limit``."""
 
 
-@dataclass(frozen=True, slots=True)
-class Here:
+class Here(Struct, frozen=True):
     """The candidate handles messages."""
 
 
 # Effects.
 
 
-@dataclass(frozen=True, slots=True)
-class Send:
+class Send(Struct, frozen=True):
     """Pass a request to the requester. Its answer may take ``timeout`` seconds."""
 
     number: int
@@ -85,40 +77,34 @@ class Send:
     timeout: float
 
 
-@dataclass(frozen=True, slots=True)
-class GiveUp:
+class GiveUp(Struct, frozen=True):
     """End the requester, because its request hangs. That request may still reach the store."""
 
 
-@dataclass(frozen=True, slots=True)
-class Probe:
+class Probe(Struct, frozen=True):
     """Ask the candidate's process to answer ``Here``."""
 
 
-@dataclass(frozen=True, slots=True)
-class Started:
+class Started(Struct, frozen=True):
     """Let the candidate's start function return, or fail if the store has refused it."""
 
     refusal: StoreRefused | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Answered:
+class Answered(Struct, frozen=True):
     """The store has answered a request in time."""
 
     result: Any
 
 
-@dataclass(frozen=True, slots=True)
-class Failed:
+class Failed(Struct, frozen=True):
     """A request had no usable answer. That is a problem only if the candidate goes on."""
 
     error: Exception
     is_problem: bool
 
 
-@dataclass(frozen=True, slots=True)
-class RenewalFailed:
+class RenewalFailed(Struct, frozen=True):
     """A term could not be extended, so it still ends at ``until``."""
 
     token: int | None
@@ -126,22 +112,19 @@ class RenewalFailed:
     error: Exception
 
 
-@dataclass(frozen=True, slots=True)
-class Denied:
+class Denied(Struct, frozen=True):
     """The store has not given the key to this candidate."""
 
     answer: Taken[Any]
 
 
-@dataclass(frozen=True, slots=True)
-class Observed:
+class Observed(Struct, frozen=True):
     """An observer has looked up who leads."""
 
     holder: Holder | None
 
 
-@dataclass(frozen=True, slots=True)
-class Elected:
+class Elected(Struct, frozen=True):
     """The candidate leads from now on. ``lease`` and ``fence`` come from ``Acquired``."""
 
     term: TermRecord
@@ -149,16 +132,14 @@ class Elected:
     fence: Any = None
 
 
-@dataclass(frozen=True, slots=True)
-class Ended:
+class Ended(Struct, frozen=True):
     """The term is over; its process must be notified."""
 
     term: TermRecord
     why: Why
 
 
-@dataclass(frozen=True, slots=True)
-class Stopped:
+class Stopped(Struct, frozen=True):
     """The term is over, because its process has ended."""
 
     term: TermRecord

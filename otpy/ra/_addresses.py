@@ -78,8 +78,3 @@ class Addresses:
         message: Any = (TAG, self.uid, self.born.name, self.node.name, self.rank, asks)
         for node in nodes:
             process.send(At(self.cluster, node), message, noconnect=True)
-
-    @property
-    def has_moved(self) -> bool:
-        """True if the name of this member is not that of its node."""
-        return self.born.name in self.moved

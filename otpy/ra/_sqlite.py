@@ -682,11 +682,10 @@ class SqliteStore(Store):
         """Move the write-ahead log into the main file, if it has become long."""
         self._room -= weight
         if self._room < 0:
-            try:
+            # On a full disk, the entries are safe in the log, and the next write tries again.
+            with suppress(sqlite3.OperationalError):
                 self._connected().execute("PRAGMA wal_checkpoint(RESTART)")
                 self._room = self.round_bytes
-            except sqlite3.OperationalError:
-                pass  # a full disk: the entries are safe in the log, and the next write tries again
 
     def snapshot(self, cluster: str) -> Snapshot:
         return self._snapshot(self._numbers[cluster], f"the member of {cluster} in {self.path}")

@@ -57,13 +57,6 @@ class Asked(NamedTuple):
     token: int
 
 
-class Move(NamedTuple):
-    """A leader of this node, and the token of another node's bid for its election."""
-
-    elector: Elector
-    token: int
-
-
 class Balancers(dict[Hashable, "Balancer"]):
     """The balancers of one node, by table. They outlive restarts, to remember failures."""
 
@@ -162,12 +155,12 @@ class Balancer:
 
     def _run(self) -> None:
         clock = self.node.clock
-        moves: list[Move] = []
+        moves: list[tuple[Elector, int]] = []
         while True:
             until = clock.now() + self.interval * (1 + JITTER * (self.node.entropy.random() - 0.5))
             while moves and clock.now() < until:
-                move = moves.pop()
-                if move.elector.make_way(move.token):
+                elector, token = moves.pop()
+                if elector.make_way(token):
                     process.sleep(MOVE_PAUSE)
             process.sleep(max(0.0, until - clock.now()))
             self._report_pause()
@@ -187,7 +180,7 @@ class Balancer:
         else:
             problem.clear(f"{self.node.name} asks for elections again")
 
-    def _balance(self, store: RowStore) -> list[Move]:
+    def _balance(self, store: RowStore) -> list[tuple[Elector, int]]:
         """Read the table, write this node's bids, and return the terms that others bid for."""
         names = {one.name for one in self.stores.values()}
         rows = store.read([*names, *(PREFIX + name for name in names)], REQUEST_TIMEOUT)
@@ -210,7 +203,7 @@ class Balancer:
         withdrawn = {name for name, bidder in bidders.items() if bidder == self.me} - chosen
         self._write(store, tokens, withdrawn)
         return [
-            Move(elector, bids[name].token)
+            (elector, bids[name].token)
             for name, elector in self.led.items()
             if name in bids and bidders[name] != self.me and name not in chosen
         ]
