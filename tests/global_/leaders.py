@@ -15,7 +15,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.global_._lease import Leases
+from otpy.global_._lease_candidates import Leases
 from otpy.testing import eventually
 
 LEASE = 1.0
