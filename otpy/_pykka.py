@@ -227,10 +227,6 @@ class ActorRecord:
         self._receive: Callable[[Any], Any] = actor._handle_receive
         self._failed: Callable[..., None] = actor._handle_failure
 
-    @property
-    def reason(self) -> Any:
-        return NORMAL if self._reason is None else self._reason
-
     def begin(self) -> None:
         """Do what ``ActorClass.start`` does, but without a thread and with hooks in the loop."""
         actor: Any = self.actor
@@ -283,7 +279,8 @@ class ActorRecord:
         return self.ended()
 
     def ended(self) -> Stop[Any] | None:
-        return Stop(self.reason) if self.actor.actor_stopped.is_set() else None
+        reason = NORMAL if self._reason is None else self._reason
+        return Stop(reason) if self.actor.actor_stopped.is_set() else None
 
     def stop(self) -> None:
         """Run ``on_stop`` if that has not been done; if it fails, exit with its reason."""

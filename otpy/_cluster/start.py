@@ -204,7 +204,7 @@ def _new_node(name: str, options: NodeOptions) -> Node:
         watchdog=options.watchdog,
         switch_interval=options.switch_interval,
     )
-    node.readiness.hold()
+    node.readiness.is_held = True
     return node
 
 

@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from otpy._runtime._wakeups import call_from_thread
 from otpy._system import clocks
 from otpy._system.frozen_time import may_be_frozen
 
@@ -26,7 +27,7 @@ def call_later(
     """Do as ``loop.call_later``, but in real seconds. The timer may be lost if the node stops."""
     now = loop.time()
     if may_be_frozen() and is_frozen_time(node, now):
-        return _NodeTimer(node, loop, seconds, callback)
+        return _NodeTimer(node, seconds, partial(call_from_thread, loop, callback))
     return loop.call_at(now + seconds, callback)
 
 
@@ -39,17 +40,7 @@ def is_frozen_time(node: "Node", loop_time: float) -> bool:
 class _NodeTimer:
     """A timer of the node, which hands its callback to the event loop."""
 
-    def __init__(
-        self,
-        node: "Node",
-        loop: asyncio.AbstractEventLoop,
-        seconds: float,
-        callback: Callable[[], None],
-    ) -> None:
-        def fire() -> None:
-            with suppress(RuntimeError):  # the loop is closed, so no task waits any more
-                loop.call_soon_threadsafe(callback)
-
+    def __init__(self, node: "Node", seconds: float, fire: Callable[[], None]) -> None:
         self._timers = node.timers
         self._ref = node.new_ref()
         self._timers.arm(node.clock.now() + seconds, self._ref, None, action=fire)

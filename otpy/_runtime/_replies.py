@@ -24,7 +24,6 @@ def exchange(
     kind: str,
     request: Any,
     timeout: float | None,
-    *,
     trace: Any = None,
     proof: int = 0,
     includes_sending: bool = False,
@@ -38,15 +37,7 @@ def exchange(
     if me.call_tag or me.is_taking_reply or me.reply is not None:  # ``is_calling``, inlined
         with Interrupted(me):
             return exchange(
-                me,
-                dest,
-                kind,
-                request,
-                timeout,
-                trace=trace,
-                proof=proof,
-                includes_sending=includes_sending,
-                postpone=postpone,
+                me, dest, kind, request, timeout, trace, proof, includes_sending, postpone
             )
     deadline = None
     if includes_sending and timeout is not None:

@@ -62,7 +62,7 @@ def best_lock() -> Callable[[], Any]:
 
 
 if TYPE_CHECKING:
-    from asyncio import Future
+    from asyncio import AbstractEventLoop, Future
 
     WakeupLock = QueueLock  # all kinds have its methods
 else:
@@ -96,8 +96,12 @@ def finish_future(future: "Future[None]") -> None:
 
 def finish_from_thread(future: "Future[None]") -> None:
     """Call ``finish_future`` from any thread."""
+    call_from_thread(future.get_loop(), finish_future, future)
+
+
+def call_from_thread(loop: "AbstractEventLoop", callback: Callable[..., None], *args: Any) -> None:
     with suppress(RuntimeError):  # the loop is closed, so no task waits any more
-        future.get_loop().call_soon_threadsafe(finish_future, future)
+        loop.call_soon_threadsafe(callback, *args)
 
 
 def wakes_after_unlocking[F: Callable[..., Any]](deliver: F) -> F:

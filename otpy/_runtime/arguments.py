@@ -34,23 +34,17 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 def seconds(n: float) -> float:
     """Return ``n`` seconds as a float."""
-    n = plain_number(n)
-    check_number("seconds", n)
-    return float(n)
+    return float(check_number("seconds", plain_number(n)))
 
 
 def minutes(n: float) -> float:
     """Return ``n`` minutes in seconds."""
-    n = plain_number(n)
-    check_number("minutes", n)
-    return 60.0 * float(n)
+    return 60.0 * check_number("minutes", plain_number(n))
 
 
 def hours(n: float) -> float:
     """Return ``n`` hours in seconds."""
-    n = plain_number(n)
-    check_number("hours", n)
-    return 3600.0 * float(n)
+    return 3600.0 * check_number("hours", plain_number(n))
 
 
 # Functions that share their options.
@@ -135,10 +129,11 @@ def checked_node(node: object) -> str:
     return node
 
 
-def check_number(what: str, value: object) -> None:
-    """Raise ``BadArgument`` unless ``value`` is an int or a float, and not NaN."""
+def check_number(what: str, value: object) -> float:
+    """Return ``value`` if it is an int or a float, and not NaN; else raise ``BadArgument``."""
     if not is_instant(value):
         raise BadArgument(f"{what}({shown(value)}): expected a number")
+    return value
 
 
 def listed(what: str, nodes: object) -> list[Any]:

@@ -209,18 +209,16 @@ class Delivery:
             pending.append((self, lambda: self._emit_when_sent(dead, effects)))
 
     def _emit_when_sent(self, dead: LockedProcess, effects: Effects) -> None:
+        def wait_and_emit() -> None:
+            dead.wait_for_sends()
+            self.emit(effects)
+
         if THREAD.sched is None or dead.send_lock_is_free():
-            dead.wait_for_sends()
-            self.emit(effects)
-            return
-
-        def later() -> None:
-            dead.wait_for_sends()
-            self.emit(effects)
-
-        # The dead process still packs a large message or waits for a busy peer. The scheduler's
-        # thread must not wait for that.
-        self.node.pool.submit(later)
+            wait_and_emit()
+        else:
+            # The dead process still packs a large message or waits for a busy peer. The scheduler's
+            # thread must not wait for that.
+            self.node.pool.submit(wait_and_emit)
 
     def _drain(self, pending: PendingSignals) -> None:
         THREAD.pending_signals = pending

@@ -176,7 +176,7 @@ class Node:
         if not self.simulated:
             self.kernel.sources.append(self.stalls)
         self.vitals = Vitals(self)
-        self.watchdog = self._new_watchdog(green_limit) if watchdog else None
+        self.watchdog = Watchdog(self, green_limit) if watchdog and not self.simulated else None
         self._loop: LoopThread | None = None
         self.outer_loop: asyncio.AbstractEventLoop | None = None
         self.lock = RLock()
@@ -189,16 +189,13 @@ class Node:
         self._pid_of_os = own_pid()
         self.state = "new"
 
-    def _new_watchdog(self, green_limit: float) -> Watchdog | None:
-        watched = [self.kernel, self.user]
-        return None if self.simulated else Watchdog(self, watched, green_limit, self.cluster)
-
     def replace_watchdog(self, green_limit: float | None) -> None:
         """Give a running node a watchdog with another limit; with None it has none."""
         if self.watchdog is not None:
             self.watchdog.stop(LONGEST_WAIT)
-        self.watchdog = None if green_limit is None else self._new_watchdog(green_limit)
-        if self.watchdog is not None:
+            self.watchdog = None
+        if green_limit is not None and not self.simulated:
+            self.watchdog = Watchdog(self, green_limit)
             self.watchdog.start()
 
     # Starting and stopping.
@@ -214,8 +211,8 @@ class Node:
             if self.state == "running":
                 self.stop()  # with a thread missing, processes could wait forever
             raise
-        if is_new:  # after the lock, because this may call telemetry handlers
-            self.readiness.started()
+        if is_new and not self.readiness.is_held:
+            self.readiness.enter("ready")  # after the lock, because this calls telemetry handlers
         return self
 
     def _start(self) -> bool:
@@ -252,9 +249,7 @@ class Node:
 
         In a coroutine, this method blocks the event loop, so use ``await aio.Node.stop(node)``.
         """
-        timeout = in_seconds(timeout)
-        check_number("stop", timeout)
-        timeout = min(timeout, LONGEST_WAIT)
+        timeout = min(check_number("stop", in_seconds(timeout)), LONGEST_WAIT)
         if self.is_forked_child:
             return []  # its threads and connections belong to the parent process
         if not self.stopping.begin(reason, timeout):
@@ -310,9 +305,7 @@ class Node:
 
     def halt(self, reason: Any, timeout: Seconds = 5.0) -> None:
         """Stop the node on a separate thread, and return at once: ``init:stop``."""
-        timeout = in_seconds(timeout)
-        check_number("halt", timeout)
-        self.stopping.halt(reason, timeout)
+        self.stopping.halt(reason, check_number("halt", in_seconds(timeout)))
 
     def before_stop(self, hook: Before) -> None:
         """Call ``hook(reason, seconds)`` before the processes are killed, the latest hook first.
@@ -330,11 +323,9 @@ class Node:
 
         In a coroutine it blocks the event loop; use ``await aio.Node.wait(node)``.
         """
-        timeout = in_seconds(timeout)
-        if timeout is None:
-            return self.stopping.wait(None)
-        check_number("wait", timeout)
-        return self.stopping.wait(min(timeout, LONGEST_WAIT))
+        if timeout is not None:
+            timeout = min(check_number("wait", in_seconds(timeout)), LONGEST_WAIT)
+        return self.stopping.wait(timeout)
 
     def own[T](self, kind: type[T]) -> T:
         """Return the node's only instance of ``kind``, created on first use.

@@ -16,10 +16,9 @@ from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._runtime.offload import Done, offload
 from otpy._runtime.ports import NodeType, Router
-from otpy._runtime.process_state import Process
 from otpy._runtime.reports import function_name
 from otpy._runtime.spawning import kind_of, launch, spawn_request
-from otpy._runtime.view import View, viewing
+from otpy._runtime.view import View, put_together
 from otpy._runtime.waiting import Awaiting, receive_answer
 from otpy.terms.errors import BadArgument, NotDistributed, ProcessExit
 from otpy.terms.messages import SpawnReply
@@ -106,7 +105,14 @@ def view(timeout: Seconds = 5.0) -> View:
     """
     me = current_for_blocking("node.view")
     timeout = check_seconds("timeout", timeout)
-    return offload(me, viewing(me.node, timeout))
+    name, router = me.node.name, me.node.router
+    if router is None:
+        return View(name, {name: frozenset()})
+
+    def begin(done: Done[View]) -> None:
+        router.views(name, timeout, lambda answers: done(lambda: put_together(name, answers)))
+
+    return offload(me, begin)
 
 
 # Connections.
@@ -268,61 +274,21 @@ def _spawn(
     how: str, name: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"node.{how}")
-    order = NodeSpawn(how, name, fn, args, green)
-    if order.node == me.node.name:
-        return order.carry_out(me)
-    ref = order.send()
-    with Awaiting(current(), [ref]):
-        return order.settle(me, receive_answer((ref,), (SpawnReply,)))
-
-
-class NodeSpawn:
-    """A request to start a process; ``how``: "spawn", "spawn_link" or "spawn_monitor".
-
-    Raises ``BadArgument`` for a bad node name or function.
-    """
-
-    def __init__(
-        self, how: str, node: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool
-    ) -> None:
-        check_function(how, fn)
-        self.node = checked(how, node)
-        self.fn = fn
-        self.args = args
-        self.green = green
-        self.link = how == "spawn_link"
-        self.monitor = how == "spawn_monitor"
-
-    def carry_out(self, me: Process) -> tuple[Pid, Ref | None]:
-        """Start the process on this node."""
-        return self._launch(me, kind_of(self.fn, self.green), self.fn, self.args)
-
-    def send(self) -> Ref:
-        """Send the request to the other node; the ``SpawnReply`` will have this reference."""
-        return spawn_request(
-            self.fn,
-            *self.args,
-            node=self.node,
-            link=self.link,
-            monitor=self.monitor,
-            green=self.green,
-        )
-
-    def settle(self, me: Process, reply: SpawnReply) -> tuple[Pid, Ref | None]:
-        """Return the new process's pid and the monitor's reference.
-
-        If the process did not start, they are those of a local process that ends at once.
-        """
-        if reply.ok:
-            return reply.what, reply.ref if self.monitor else None
-        LOG.warning("cannot start %s on %s: %s", function_name(self.fn), self.node, reply.what)
-        return self._launch(me, "green", _not_started, (reply.what,))
-
-    def _launch(
-        self, me: Process, kind: str, fn: Callable[..., Any], args: tuple[Any, ...]
-    ) -> tuple[Pid, Ref | None]:
-        proc, ref = launch(me, kind, fn, args, link=self.link, monitor=self.monitor)
+    check_function(how, fn)
+    link = how == "spawn_link"
+    monitor = how == "spawn_monitor"
+    if checked(how, name) == me.node.name:
+        proc, ref = launch(me, kind_of(fn, green), fn, args, link=link, monitor=monitor)
         return proc.pid, ref
+    request = spawn_request(fn, *args, node=name, link=link, monitor=monitor, green=green)
+    with Awaiting(me, [request]):
+        reply: SpawnReply = receive_answer((request,), (SpawnReply,))
+    if reply.ok:
+        return reply.what, request if monitor else None
+    LOG.warning("cannot start %s on %s: %s", function_name(fn), name, reply.what)
+    # As in OTP, the caller gets the pid of a local process that ends at once.
+    proc, ref = launch(me, "green", _not_started, (reply.what,), link=link, monitor=monitor)
+    return proc.pid, ref
 
 
 def _not_started(reason: Any) -> None:

@@ -48,15 +48,8 @@ class SystemEntropy:
     """
 
     def __init__(self) -> None:
-        self._jitter, self._system = random.Random(), random.SystemRandom()
-
-    def random(self) -> float:
-        """Return a float from 0 to 1, which is no secret."""
-        return self._jitter.random()
-
-    def getrandbits(self, k: int, /) -> int:
-        """Return ``k`` bits that nobody can predict."""
-        return self._system.getrandbits(k)
+        self.random = random.Random().random
+        self.getrandbits = random.SystemRandom().getrandbits
 
 
 class Router(Protocol):

@@ -290,10 +290,6 @@ class LoopInterface(Protocol):
         """Return whether an exit signal from ``sender`` runs ``terminate`` without trap_exit."""
         return False
 
-    def has_work_to_finish(self) -> bool:
-        """Return whether the server has a ``terminate`` or casts, which a stop lets it finish."""
-        return False
-
     def begin_shutdown(self, signal: Leave) -> Effects:
         """Let the loop take charge of a shutdown request, for example to handle its casts first.
 
@@ -797,23 +793,21 @@ class Process:
                 return [DemonitorSignal(self.pid, self.monitors.pop(ref).target, ref)]
         return None
 
-    def _on_link(self, signal: LinkSignal) -> Effects:
+    def _on_link(self, signal: LinkSignal) -> None:
         if self.unlinking and signal.sender in self.unlinking:
-            return None  # sent before our unlink arrived, which removes the link again
+            return  # sent before our unlink arrived, which removes the link again
         if self.links is None:
             self.links = {}
         self.links[signal.sender] = None
-        return None
 
     def _on_unlink(self, signal: UnlinkSignal) -> Effects:
         if self.links is not None:
             self.links.pop(signal.sender, None)
         return [UnlinkAckSignal(self.pid, signal.sender, signal.id)]
 
-    def _on_unlink_ack(self, signal: UnlinkAckSignal) -> Effects:
+    def _on_unlink_ack(self, signal: UnlinkAckSignal) -> None:
         if self.unlinking and self.unlinking.get(signal.sender) == signal.id:
             del self.unlinking[signal.sender]
-        return None
 
     def _on_exit(self, signal: ExitSignal) -> Effects:
         reason, sender = signal.reason, signal.sender
@@ -941,44 +935,41 @@ class Process:
         server = self.server
         return self.trap_exit or (server is not None and server.ends_in_order(sender))
 
-    def _on_monitor(self, signal: MonitorSignal) -> Effects:
+    def _on_monitor(self, signal: MonitorSignal) -> None:
         if self.monitored_by is None:
             self.monitored_by = {}
         self.monitored_by[signal.ref] = (signal.sender, type(signal.dest) is At)
-        return None
 
-    def _on_demonitor(self, signal: DemonitorSignal) -> Effects:
+    def _on_demonitor(self, signal: DemonitorSignal) -> None:
         if self.monitored_by is not None:
             holder = self.monitored_by.get(signal.ref)
             if holder is not None and holder[0] == signal.sender:
                 del self.monitored_by[signal.ref]
-        return None
 
-    def _on_down(self, signal: DownSignal) -> Effects:
+    def _on_down(self, signal: DownSignal) -> None:
         monitor = self.monitors.pop(signal.ref, None) if self.monitors else None
         if monitor is None:
-            return None
+            return
         if type(monitor) is SpawnRequest:
             monitor.reply(self, signal.ref, False, signal.reason)
-            return None
+            return
         if type(monitor) is CallRequest:
             self.append(Response(signal.ref, False, ("nodedown", monitor.target.node)))
-            return None
+            return
         if self.aliases is not None:
             alias = self.aliases.get(signal.ref)
             if alias is not None and alias.mode != "explicit_unalias":
                 del self.aliases[signal.ref]
         self.append(Down(signal.ref, monitor.target, signal.reason, monitor.tag))
-        return None
 
-    def _on_spawned(self, signal: SpawnedSignal) -> Effects:
+    def _on_spawned(self, signal: SpawnedSignal) -> None:
         ref, pid = signal.ref, signal.pid
         request = self.monitors.pop(ref, None) if self.monitors else None
         if type(request) is not SpawnRequest or self.monitors is None:
-            return None
+            return
         if pid is None:
             request.reply(self, ref, False, signal.reason)
-            return None
+            return
         if request.link:
             if self.links is None:
                 self.links = {}
@@ -986,11 +977,9 @@ class Process:
         if request.monitor:
             self.monitors[ref] = Monitor(pid, None)
         request.reply(self, ref, True, pid)
-        return None
 
-    def _on_request(self, signal: CallSignal | CastSignal) -> Effects:
+    def _on_request(self, signal: CallSignal | CastSignal) -> None:
         self.append(self.item_of(signal))
-        return None
 
     def item_of(self, signal: Message | CallSignal | CastSignal) -> Any:
         """Return the item of the mailbox that a signal brings."""
@@ -1005,9 +994,8 @@ class Process:
             return System(from_, signal.kind, request)
         return Call(from_, request) if trace is None else TracedCall(from_, request, trace)
 
-    def _on_reply(self, signal: ReplySignal) -> Effects:
+    def _on_reply(self, signal: ReplySignal) -> None:
         self.take_reply(signal.ref.number, signal.ok, signal.value)
-        return None
 
     def take_reply(self, tag: int, ok: bool, value: Any) -> None:
         """Store the answer to a call of this process, or drop it if it is no longer wanted."""
@@ -1049,20 +1037,17 @@ class Process:
                 case _:
                     return True
 
-    def _on_cancel(self, signal: CancelCallSignal) -> Effects:
+    def _on_cancel(self, signal: CancelCallSignal) -> None:
         owed = None if self.deferred is None else self.deferred.pop(signal.ref, None)
         if owed is None and self.cancelled is not None:
             self.cancelled.add(signal.ref)
-        return None
 
     def _on_node_gone(self, signal: NodeGone) -> Effects:
         peer = signal.peer
         self.node.connections.sessions.mark_notified(self, peer, signal.number)
         effects: list[Signal] = []
         for pid in [pid for pid in self.links or () if pid.node == peer]:
-            more = self._on_exit(ExitSignal(pid, self.pid, NOCONNECTION, True))
-            if more is not None:
-                effects.extend(more)
+            effects += self._on_exit(ExitSignal(pid, self.pid, NOCONNECTION, True)) or ()
         if not self.alive:
             return effects
         for pid in [pid for pid in self.unlinking or () if pid.node == peer]:

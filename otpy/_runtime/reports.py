@@ -19,7 +19,7 @@ from otpy._runtime.mailbox import queue_length, queued
 from otpy._runtime.marks import uninterrupted
 from otpy._runtime.process_state import NO_LOOP, Process, behaviour_of
 from otpy._runtime.signal_handlers import own
-from otpy._runtime.source_lines import Steps, drop_old_raises, places, steps_of
+from otpy._runtime.source_lines import drop_old_raises, places, steps_of
 from otpy.terms._advice import ENDED_WITH_BLOCK
 from otpy.terms.errors import CallExit, ProcessExit
 from otpy.terms.names import Via
@@ -388,8 +388,24 @@ def note_crash(
     else:
         cause, text, steps = type(error), text_of(error, MAX_EVENT_TEXT), steps_of(error)
     last = None if message is None else shown(message, MAX_EVENT_TEXT)
-    parts = proc.pid, name_of(proc), callback, cause, text, last, steps, class_of(proc)
-    proc.node.events.emit_late("process_crashed", _about_crash, (*parts, _causes(error)))
+    # The node keeps ``about``, so that must refer neither to the process nor to the exception.
+    pid, name, kind = proc.pid, name_of(proc), class_of(proc)
+    causes = _causes(error)
+
+    def about() -> dict[str, Any]:
+        return {
+            "pid": pid_text(pid),
+            "name": name_text(name),
+            "callback": callback,
+            "error": class_name(cause),
+            "text": sendable(text),
+            "causes": [sendable(line) for line in causes],
+            "message": None if last is None else sendable(last),
+            "stack": [] if steps is None else places(steps),
+            "class": None if kind is None else _label(kind),
+        }
+
+    proc.node.events.emit_late("process_crashed", about, ())
 
 
 def cause_of(error: BaseException) -> BaseException | None:
@@ -405,30 +421,6 @@ def _causes(error: BaseException | None) -> list[str]:
         if error is not None:
             lines.append(f"{class_name(type(error))}: {headline(text_of(error, MAX_EVENT_TEXT))}")
     return lines
-
-
-def _about_crash(
-    pid: Pid,
-    name: Any,
-    callback: str | None,
-    cause: type | str,
-    text: str,
-    message: str | None,
-    steps: Steps | None,
-    kind: type | None,
-    causes: list[str],
-) -> dict[str, Any]:
-    return {
-        "pid": pid_text(pid),
-        "name": name_text(name),
-        "callback": callback,
-        "error": class_name(cause),
-        "text": sendable(text),
-        "causes": [sendable(line) for line in causes],
-        "message": None if message is None else sendable(message),
-        "stack": [] if steps is None else places(steps),
-        "class": None if kind is None else _label(kind),
-    }
 
 
 def _label(code: Any) -> str:

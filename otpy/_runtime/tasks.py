@@ -17,7 +17,7 @@ from otpy._runtime._current import TASK_PROCESS, THREAD, SyncCode, loop_getter, 
 from otpy._runtime._ending.origins import ORIGIN, Origin, terms_of
 from otpy._runtime._ending.stray_tasks import StrayTasks
 from otpy._runtime._loop_timers import LoopTimer, call_later, is_frozen_time
-from otpy._runtime._wakeups import finish_future
+from otpy._runtime._wakeups import call_from_thread, finish_future
 from otpy._runtime.framework import JOINED, WrappedLoop, scoped
 from otpy._runtime.logger import LOG_THREAD, logger
 from otpy._runtime.process_state import ANY, RUNNING, LastWork, LoopInterface
@@ -461,24 +461,16 @@ class TaskProcess(LockedProcess):
 
     def end(self, reason: Any) -> None:
         super().end(reason)
-        if self.server is not None and not is_shutdown(self.reason):
-            self._watch_stray_tasks()
+        has_crashed = self.server is not None and not is_shutdown(self.reason)
+        if has_crashed and not (self.node.simulated or is_demotion(self.reason)):
+            self.node.own(StrayTasks).watch(self, class_name(class_of(self)), self.loop)
         alarm, self._alarm = self._alarm, None
         if alarm is not None and _loop_of_thread() is self.loop:
             alarm.cancel()  # it would keep this record until it is due
         elif alarm is not None:
-            try:
-                self.loop.call_soon_threadsafe(alarm.cancel)
-            except RuntimeError:
-                pass  # the loop is closed
+            call_from_thread(self.loop, alarm.cancel)
         if self.node.resources.table:
             self.node.resources.task_ended(self)
-
-    def _watch_stray_tasks(self) -> None:
-        """Have a warning logged if asyncio tasks of this server outlive its crash."""
-        if not (self.node.simulated or is_demotion(self.reason)):
-            title = class_name(class_of(self))
-            self.node.own(StrayTasks).watch(self, title, self.loop)
 
     async def serve_async(self, server: LoopInterface) -> None:
         """Do what ``serve`` does in the other executors."""

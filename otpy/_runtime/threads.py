@@ -408,11 +408,6 @@ class ThreadProcess(Parking):
         return self.taken != taken
 
     @property
-    def lent(self) -> bool:
-        """True if the process borrows a thread that existed before it and outlives it."""
-        return self.actor is None
-
-    @property
     def has_body(self) -> bool:
         return self.actor is not None
 
@@ -550,10 +545,6 @@ class PooledProcess(ThreadProcess):
         self._context = contextvars.Context()
         self._due: list[contextvars.Context] = []  # has the context until a thread takes the work
         self._body_over: threading.Event | None = None
-
-    @property
-    def lent(self) -> bool:
-        return False
 
     @property
     def has_body(self) -> bool:

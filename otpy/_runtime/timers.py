@@ -58,7 +58,13 @@ class Timers:
         proc = None if setter is None else self.node.procs.get(setter)
         if proc is not None and action is None and dest in (setter, proc.name):
             proc.note_own_item(message)
-        if self._add(timer):
+        with self.lock:
+            if isinstance(dest, Pid):
+                self.by_pid.setdefault(dest, {})[ref] = None
+            self.armed[ref] = timer
+            heapq.heappush(self.heap, (when, ref.number, ref))
+            is_earliest = self.heap[0][2] is ref
+        if is_earliest:
             self.node.kernel.wakeup()
         if isinstance(dest, Pid) and dest not in self.node.procs:
             self.forget(dest)  # it died before the timer was recorded for its pid
@@ -66,16 +72,6 @@ class Timers:
     def call_later(self, seconds: float, action: Callable[[], None]) -> None:
         """Call ``action`` after ``seconds`` on the kernel scheduler's thread. It must not block."""
         self.arm(self.node.clock.now() + seconds, self.node.new_ref(), None, action=action)
-
-    def _add(self, timer: Timer) -> bool:
-        """Arm a timer; return whether it is now the earliest."""
-        dest = timer.dest
-        with self.lock:
-            if isinstance(dest, Pid):
-                self.by_pid.setdefault(dest, {})[timer.ref] = None
-            self.armed[timer.ref] = timer
-            heapq.heappush(self.heap, (timer.when, timer.ref.number, timer.ref))
-            return self.heap[0][2] is timer.ref
 
     def cancel(self, ref: Ref, now: float) -> float | None:
         """Disarm a timer; return the seconds that were left, or None if it was not armed."""

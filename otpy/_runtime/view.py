@@ -5,8 +5,6 @@ from itertools import combinations, permutations
 
 import msgspec
 
-from otpy._runtime.node import Node
-from otpy._runtime.offload import Starter
 from otpy.terms.data_class import DataClass
 
 Pair = tuple[str, str]
@@ -117,13 +115,4 @@ def put_together(node: str, answers: Answers) -> View:
         {name: frozenset([*view.visible, *view.concealed]) for name, view in answered.items()},
         tuple(sorted(name for name, view in answers.items() if view is None)),
         frozenset(hidden),
-    )
-
-
-def viewing(node: Node, seconds: float) -> Starter[View]:
-    """Return the starter of the work that ``node.view`` waits for."""
-    if (router := node.router) is None:
-        return lambda done: done(lambda: View(node.name, {node.name: frozenset()}))
-    return lambda done: router.views(
-        node.name, seconds, lambda answers: done(lambda: put_together(node.name, answers))
     )

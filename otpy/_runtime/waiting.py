@@ -230,14 +230,11 @@ def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
     return item
 
 
-def no_message(types: tuple[type, ...], timeout: float | None) -> ReceiveTimeout:
+def no_message(types: tuple[object, ...], timeout: float | None) -> ReceiveTimeout:
     """Return the exception for a receive that got no message of ``types`` in time."""
-    names = ", ".join(map(_name, types)) or "any message"
-    return ReceiveTimeout(f"no matching message ({names}) within {timeout} seconds")
-
-
-def _name(kind: Any) -> str:
-    return kind.__name__ if isinstance(kind, type) else str(kind)
+    names = [kind.__name__ if isinstance(kind, type) else str(kind) for kind in types]
+    wanted = ", ".join(names) or "any message"
+    return ReceiveTimeout(f"no matching message ({wanted}) within {timeout} seconds")
 
 
 def active_monitor(me: Process, ref: Ref) -> Monitor | None:

@@ -65,17 +65,12 @@ def lock_holders(path: str) -> set[int]:
 
 def adopt_orphans() -> None:
     """Become the parent of each descendant whose own parent ends."""
-    prctl(PR_SET_CHILD_SUBREAPER, 1)
+    prctl_result(PR_SET_CHILD_SUBREAPER, 1)
 
 
 def signal_at_end_of_parent(number: int) -> bool:
     """Choose the one signal that this process gets when its parent ends; False if it gets none."""
-    return prctl(PR_SET_PDEATHSIG, number)
-
-
-def prctl(option: int, first: int, second: int = 0) -> bool:
-    """Change a setting of this OS process; return whether the system has accepted that."""
-    return prctl_result(option, first, second) == 0
+    return prctl_result(PR_SET_PDEATHSIG, number) == 0
 
 
 def prctl_result(option: int, first: int, second: int = 0) -> int:

@@ -1,48 +1,4 @@
-"""The exceptions that otpy raises. Their messages show only the beginning of large values.
-
-BaseException
-└── ProcessExit               the current process ends (not an Exception, so that
-                              ``except Exception`` cannot swallow an exit)
-Exception
-└── OtpyError
-    ├── StartError            a start function did not start a process
-    │   ├── AlreadyStarted    the name is taken; .pid has it
-    │   └── Ignored           init returned IGNORE where a pid was needed
-    ├── CallExit              a call ended without a reply; .reason says why
-    │   ├── CallTimeout       (also TimeoutError)
-    │   ├── NotHandled        with wait=True: no process has taken the request
-    │   └── MaybeHandled      with wait=True: the request may have been handled
-    ├── ReceiveTimeout        (also TimeoutError)
-    ├── ClusterNotReady       too few nodes are ready; .nodes (also TimeoutError)
-    ├── NoProcess             the process is not alive (also LookupError)
-    ├── NotRegistered         no process has that name (also LookupError)
-    ├── NameTaken             the name has a holder, or the process a name (also ValueError)
-    │   └── AlreadyRegistered the key of a registry is taken; .pid has it
-    ├── QuorumError           the members of a lease's quorum cannot change now; .reason
-    ├── LeaseLost             the fence refused the transaction of a former leader
-    ├── StoreError            an outside store, such as etcd, gave no usable answer
-    │   └── StoreRefused      the store refused the user, a right or an option
-    ├── NotAName              not usable as a name (also ValueError)
-    ├── BadArgument           an argument is not valid (also ValueError)
-    │   ├── NoTable           there is no such table (also LookupError)
-    │   ├── BadChildSpec      a child specification is wrong
-    │   └── BadFlags          a supervisor's options are wrong
-    ├── ChildError            a supervisor refused an operation on a child; .reason
-    ├── ApplicationError      an application was not loaded, started or stopped; .reason
-    ├── NotSendable           the message cannot leave this node (also TypeError)
-    ├── WouldBlockLoop        a blocking call on a thread with a running event loop
-    ├── NotSimulated          the operation is not available in a simulation
-    ├── Busy                  the send would block, and the caller may not wait
-    ├── NodeError             the node itself cannot do this
-    │   ├── NodeForked        called in a forked child
-    │   ├── NodeStopped       the node was stopped
-    │   ├── NotDistributed    the node has no mesh
-    │   ├── AddressInUse      another program uses the port (also OSError)
-    │   ├── NodeNameTaken     another live node of this machine has the name
-    │   └── WeakCookie        the cookie is missing or too short (also ValueError)
-    └── RemoteError           code run on another node failed; .reason says how
-        └── RemoteTimeout     (also TimeoutError)
-"""
+"""The exceptions that otpy raises. Their messages show only the beginning of large values."""
 
 from typing import Any
 

@@ -4,7 +4,7 @@ A reason is any value that can be sent. OTP's atoms are plain strings. A process
 exits with a ``Crash``.
 """
 
-from typing import Any, Final, TypeGuard
+from typing import Any, Final
 
 from otpy.terms.data_class import DataClass
 from otpy.terms.texts import late_traceback, shown, shown_result, text_of, type_name
@@ -106,11 +106,8 @@ def is_word(reason: object, *words: str) -> bool:
 
 def is_shutdown(reason: object) -> bool:
     """Return whether the reason is a graceful end in OTP: normal, shutdown, ("shutdown", x)."""
-    return is_word(reason, NORMAL, SHUTDOWN) or is_shutdown_tuple(reason)
-
-
-def is_shutdown_tuple(reason: object) -> TypeGuard[tuple[str, Any]]:
-    """Return whether the reason is OTP's ``{shutdown, Term}``."""
+    if is_word(reason, NORMAL, SHUTDOWN):
+        return True
     return is_tuple(reason) and len(reason) == 2 and is_word(reason[0], SHUTDOWN)
 
 

@@ -74,7 +74,7 @@ class Processes:
         if any(one in NODES_OWN or one in self._known for one in proc.ancestors):
             return False  # it belongs to a running application or the node, and ends with the node
         # A thread that acts as a process for a while is reported as a thread, if it still runs.
-        return not isinstance(proc, ThreadProcess) or not proc.lent
+        return not isinstance(proc, ThreadProcess) or proc.has_body or proc.pooled
 
 
 def _remaining[T](find: Callable[[], list[T]]) -> list[T]:

@@ -36,35 +36,22 @@ class Readiness:
         self._node = node
         self.began = node.clock.now()
         self.phase: Phase = "starting"
-        self.held = False
+        self.is_held = False  # if True, the phase stays "starting" after ``Node.start``
 
     @property
     def seconds(self) -> float:
         """The time since the node began to start."""
         return self._node.clock.now() - self.began
 
-    def hold(self) -> None:
-        """Keep the phase at "starting" after ``Node.start``, until ``enter`` is called."""
-        self.held = True
-
-    def started(self) -> None:
-        """Enter the phase "ready", unless ``hold`` has been called."""
-        if not self.held:
-            self.enter("ready")
-
     def enter(self, phase: Phase, reason: Any = "started") -> None:
         """Change the phase. A node that stops without draining still emits ``node_draining``."""
         before, self.phase = self.phase, phase
         if phase == "stopping" and before != "draining":
-            self._emit("node_draining", reason)
+            self.emit("node_draining", reason)
         elif phase != before and phase in EVENTS:
-            self._emit(EVENTS[phase], reason)
+            self.emit(EVENTS[phase], reason)
 
-    def stopped(self, reason: Any) -> None:
-        """Report that the supervision trees of the node have stopped."""
-        self._emit("node_stopped", reason)
-
-    def _emit(self, event: str, reason: Any) -> None:
+    def emit(self, event: str, reason: Any) -> None:
         self._node.events.emit(event, reason=reason_text(reason), seconds=self.seconds)
 
 
@@ -113,7 +100,7 @@ class Stopping:
         node.drain()
         if self._has_hooks():
             self._await_hooks(reason, timeout)
-        node.readiness.stopped(reason)
+        node.readiness.emit("node_stopped", reason)
 
     def _await_hooks(self, reason: Any, timeout: float) -> None:
         node = self.node

@@ -292,7 +292,7 @@ class PendingExit:
             self.raise_in(frame)
 
     def stops_at(self, frame: FrameType, at: int) -> bool:
-        """Return whether to raise the exception at an instruction that ``_places_of`` has named."""
+        """Return whether to raise the exception at an instruction that ``PendingExits`` watches."""
         return at in loop_places(frame.f_code)
 
     def raise_in(self, frame: FrameType) -> None:
@@ -303,10 +303,6 @@ class PendingExit:
         if self.target.thread is threading.current_thread() and may_end(outwards(frame)):
             self.is_raised = True
             raise NamedAsExit(self.reason)
-
-
-def _places_of(code: CodeType) -> frozenset[int]:
-    return loop_places(code).union(item_places(code))
 
 
 class PendingExits:
@@ -328,7 +324,7 @@ class PendingExits:
         for frame in pending.own_frames(frames_of(pending.target.thread)):
             code = frame.f_code
             if id(code) not in self._places:
-                self._places[id(code)] = code, _places_of(code)
+                self._places[id(code)] = code, loop_places(code).union(item_places(code))
                 MONITORING.set_local_events(tool, code, EVENTS.INSTRUCTION | EVENTS.PY_START)
         return True
 

@@ -85,20 +85,14 @@ class _Watch:
 class Watchdog:
     """Watches the schedulers of one node from a daemon thread of its own."""
 
-    def __init__(
-        self,
-        node: "Node",
-        schedulers: list["Scheduler"],
-        green_limit: float,
-        servers: "Scheduler",
-    ) -> None:
+    def __init__(self, node: "Node", green_limit: float) -> None:
         self.node = node
         self.green_limit = green_limit
-        self._schedulers = schedulers
-        self._watches = [_Watch(sched, green_limit) for sched in schedulers]
+        self._schedulers = [node.kernel, node.user]
+        self._watches = [_Watch(sched, green_limit) for sched in self._schedulers]
         # If a user's handler blocks one of otpy's own servers, the server is reported, but never
         # terminated. Its scheduler does not wake the watchdog, because every incoming frame would.
-        self._watches.append(_Watch(servers, float("inf")))
+        self._watches.append(_Watch(node.cluster, float("inf")))
         self._wakeup_lock = WakeupLock()
         self._wakeup_lock.acquire()
         self._stopping = False
@@ -266,9 +260,7 @@ class Watchdog:
         if watch.interrupter.interrupt(watch.turn, package, (GREEN_LIMIT, limit)):
             watch.may_be_stuck = False
             watch.interrupter.cancel()
-            watch.next_interrupt = (
-                watch.held + limit / 5
-            )  # time for its ``terminate`` and other clean-up
+            watch.next_interrupt = watch.held + limit / 5  # time for ``terminate`` and clean-up
         elif watch.may_be_stuck and watch.held > limit * 1.2:
             watch.may_be_stuck = False
             self._report_stuck(watch, now)
