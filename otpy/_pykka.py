@@ -1,8 +1,6 @@
 """A bridge to Pykka: an ``ActorRef`` for any process, and Pykka actors under a supervisor.
 
-``pykka_child(ActorClass, *args)`` is the child specification of an ordinary
-``pykka.ThreadingActor``. The actor runs as a process with a thread of its own, from its
-``__init__`` to its ``on_stop``. Each message goes through Pykka's own loop on that thread.
+Each message goes through Pykka's own loop, on the thread of the actor's process.
 
 ``ProcessExit`` in the actor's code ends only that actor. It does not reach Pykka, which would
 stop every actor of the interpreter on a ``BaseException``.
@@ -254,7 +252,6 @@ class ActorRecord:
                 self.inbox.put(envelope)
 
     def over(self) -> None:
-        """Unregister the actor, which has ended, stop its loop and close its inbox."""
         pykka.ActorRegistry.unregister(self.actor.actor_ref)
         self.actor.actor_stopped.set()
         self.inbox.close()

@@ -51,7 +51,6 @@ def key_of(item: Any) -> Key | None:
 
 
 def is_answer(item: Any, keys: Collection[Key], types: tuple[type, ...]) -> bool:
-    """Return whether an item has one of the keys and one of the types."""
     return issubclass(type_of(message_of(item)), types) and key_of(item) in keys
 
 

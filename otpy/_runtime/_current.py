@@ -193,7 +193,6 @@ def ends_caller(error: BaseException) -> bool:
 
 
 def forked_from(node: str) -> NodeForked:
-    """Return the exception that an otpy call raises in a forked child."""
     return NodeForked(f"{node} belongs to the parent process; start a Node in the child")
 
 
@@ -253,7 +252,6 @@ def is_plain_thread() -> bool:
 
 
 def current_or_none() -> "Process | None":
-    """Return the current process, or None outside any."""
     proc = THREAD.proc
     if proc is None or proc.sched is None:
         task = in_task()
@@ -354,7 +352,6 @@ def may_wait() -> bool:
 
 
 def _imports() -> bool:
-    """Return whether the calling code belongs to the import of a module."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and not frame.f_code.co_flags & IS_ASYNC:
         if frame.f_code.co_filename == IMPORT:

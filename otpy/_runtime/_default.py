@@ -48,7 +48,6 @@ def keep(guard: _Guard | None) -> _Guard | None:
 
 
 def leave_node(node: Node | None) -> None:
-    """End this thread's implicit process if it is on ``node``."""
     if _kept.guard is not None and _kept.guard.proc.node is node:
         keep(None)
 
@@ -104,7 +103,6 @@ def surrounding_node(default: Callable[[], Node] = default_node) -> Node:
 
 
 def check_node(what: str, node: object) -> None:
-    """Raise ``BadArgument`` unless ``node`` is a ``Node``; ``what`` names the calling function."""
     if not isinstance(node, Node):
         raise BadArgument(f"{what}: node={shown(node)}; expected a Node")
 
@@ -128,7 +126,6 @@ def offer_default_node(node: Node) -> None:
 
 
 def provide_default_node(provider: Callable[[], Node]) -> None:
-    """Remove the default node, and have the next use of it call ``provider``."""
     global _node, _provider
     with _lock:
         _node, _provider = None, provider

@@ -1,8 +1,6 @@
 """The caller's side of a call: send a request, wait for the answer, or give up.
 
-A process has room for one pending call, in ``call_tag`` and ``reply``. A signal handler or a
-destructor may begin another call meanwhile, so ``exchange`` first suspends the pending one. Use it
-for every request. Only ``gen_server.call`` and ``aio.call`` write these steps out, for speed.
+"Sending a request" in ``docs/internals.md`` says why every request goes through ``exchange``.
 """
 
 from collections.abc import Callable
@@ -91,7 +89,6 @@ def forget_call(me: Process, give_up: Callable[[], None]) -> None:
 
 
 def give_up(me: Process, dest: Pid | At, tag: int) -> None:
-    """Stop waiting for the answer, and let the server forget the call."""
     with me.owned:
         me.call_tag = 0
     me.node.delivery.send_signal(me, CancelCallSignal(me.pid, dest, me.pid.request(tag)))

@@ -25,7 +25,6 @@ class Role:
 
 
 def note_global_name(node: "Node") -> None:
-    """Record that a process of the node competes for a global name."""
     node.own(Role).is_service = True
 
 

@@ -40,7 +40,6 @@ class QueueLock:
         self.release()
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        """Wait for a ``release``, and return whether one came in time."""
         if not blocking and self._queue.empty():
             return False  # the usual case, without the cost of an exception
         try:
@@ -95,7 +94,6 @@ def finish_future(future: "Future[None]") -> None:
 
 
 def finish_from_thread(future: "Future[None]") -> None:
-    """Call ``finish_future`` from any thread."""
     call_from_thread(future.get_loop(), finish_future, future)
 
 

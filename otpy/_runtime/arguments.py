@@ -47,9 +47,6 @@ def hours(n: float) -> float:
     return 3600.0 * check_number("hours", plain_number(n))
 
 
-# Functions that share their options.
-
-
 def options_of(main: Callable[..., object]) -> Callable[[F], F]:
     """Give a function that takes ``**options`` the keywords of ``main``, with their defaults.
 
@@ -106,7 +103,6 @@ def store_seconds(frozen: object, *names: str) -> None:
 
 
 def check_key(what: str, key: object) -> None:
-    """Raise ``BadArgument`` unless ``key`` is hashable; ``what`` names the calling function."""
     check_depth(key)
     if not is_hashable(key):
         raise BadArgument(f"{what}: key={shown(key)}; expected a value that has a hash")
@@ -123,35 +119,30 @@ def check_function(what: str, fn: object) -> None:
 
 
 def checked_node(node: object) -> str:
-    """Return ``node`` if it can be the name of a node; else raise ``BadArgument``."""
     if not is_node_name(node):
         raise BadArgument(f"node={shown(node):.80}; expected {NODE_EXPECTED}")
     return node
 
 
 def check_number(what: str, value: object) -> float:
-    """Return ``value`` if it is an int or a float, and not NaN; else raise ``BadArgument``."""
     if not is_instant(value):
         raise BadArgument(f"{what}({shown(value)}): expected a number")
     return value
 
 
 def listed(what: str, nodes: object) -> list[Any]:
-    """Return ``nodes``, an argument of ``what``, as a list; raise ``BadArgument`` if it is none."""
     if isinstance(nodes, (str, bytes)) or not is_iterable(nodes):
         raise BadArgument(f"{what}: nodes={shown(nodes)}; expected a list of nodes' names")
     return [*nodes]
 
 
 def checked_ref(value: object, what: str) -> Ref:
-    """Return ``value``, an argument of ``what``, if it is a ``Ref``; else raise ``BadArgument``."""
     if not isinstance(value, Ref):
         raise BadArgument(f"{what}({shown(value)}): expected a Ref")
     return value
 
 
 def check_wanted(types: tuple[object, ...], where: object) -> None:
-    """Raise ``BadArgument`` unless ``types`` and ``where`` can select messages."""
     for kind in types:
         if not isinstance(kind, (type, UnionType)):
             raise BadArgument(f"receive: {shown(kind)}; expected the type of a message")
@@ -160,7 +151,6 @@ def check_wanted(types: tuple[object, ...], where: object) -> None:
 
 
 def checked_pid(value: object, what: str) -> Pid:
-    """Return ``value``, an argument of ``what``, if it is a ``Pid``; else raise ``BadArgument``."""
     if not isinstance(value, Pid):
         raise BadArgument(f"{what}({shown(value)}): expected a Pid{await_hint(value)}")
     return value

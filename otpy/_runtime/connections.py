@@ -113,7 +113,6 @@ class Sessions:
         return proc in self.unnotified.get(peer, ())
 
     def forget(self, proc: "Process") -> None:
-        """Remove a dead process."""
         with self.lock:
             for peer in proc.peers or ():
                 self.users.get(peer, {}).pop(proc, None)
@@ -169,7 +168,6 @@ class NodeMonitors:
             return list((pid, len(held)) for pid, held in self.ended.pop(peer, {}).items())
 
     def forget(self, pid: Pid) -> None:
-        """Remove the monitors of a dead process."""
         with self.lock:
             for peer in list(peer for peer, holders in self.table.items() if pid in holders):
                 del self.table[peer][pid]
@@ -204,13 +202,10 @@ class NodeExited(msgspec.Struct, frozen=True):
 
 
 def is_of(which: NodeType, hidden: bool) -> bool:
-    """Return whether a connection, hidden or not, is of type ``which``."""
     return which == "all" or (which == "hidden") == hidden
 
 
 class Connections:
-    """The connections of a node to others, and the processes to notify of their changes."""
-
     def __init__(self, node: "Node") -> None:
         self.node = node
         # If this node is a local fallback for a node that could not join its cluster, this text
@@ -236,11 +231,9 @@ class Connections:
         return [name for name in list(self.peers) if name not in self.hidden]
 
     def counted(self) -> list[str]:
-        """Return the connected nodes without those that only inspect this one."""
         return [name for name in list(self.peers) if name not in self.inspectors]
 
     def sees(self, name: str) -> bool:
-        """Return whether a node is one of the ``visible`` ones."""
         return name in self.peers and name not in self.hidden
 
     def is_otpy(self, name: str) -> bool:
@@ -292,24 +285,20 @@ class Connections:
         self._notify_watchers(down)
 
     def has_ended(self, peer: str) -> None:
-        """Notify ``end_readers`` that a node whose session is over has ended."""
         for pid in list(self.end_readers):
             self._notify(pid, NodeEnded(peer))
 
     def has_exited(self, creation: Creation) -> None:
-        """Notify ``exit_readers`` that the OS process of a disconnected node has exited."""
         for pid in list(self.exit_readers):
             self._notify(pid, NodeExited(creation))
 
     def _emit(self, event: str, inspects: bool, **data: Any) -> None:
-        """Emit an event. Events about a peer that only inspects this node are not kept."""
         if inspects:
             self.node.events.emit_unkept(event, data)
         else:
             self.node.events.emit(event, **data)
 
     def connect_failed(self, peer: str, pid: Pid, number: int) -> None:
-        """Notify the process of monitor ``number`` that its node could not be reached."""
         if self.monitors.drop(peer, pid, number):
             self._notify(pid, NodeDown(peer, "connection_setup_failed"))
 
@@ -330,7 +319,6 @@ class Connections:
         return [SessionUp(name, session=up[name]) for name in self.visible() if name in up]
 
     def forget(self, proc: Process) -> None:
-        """Remove a dead process: it is notified of nothing more."""
         if proc.peers is not None:
             self.sessions.forget(proc)
         self.watchers.pop(proc.pid, None)

@@ -67,7 +67,6 @@ class Counts:
             setattr(self, counter, getattr(self, counter) + 1)
 
     def count_dropped(self, proc: "Process", may_be_killed: bool) -> None:
-        """Count the messages in the mailbox of a process that is dying."""
         # A process without links or monitors has no supervisor that could report the count.
         if proc.links or proc.monitored_by:
             messages = count_messages(proc) if may_be_killed else 0
@@ -84,12 +83,10 @@ class Counts:
                     self.dropped.popitem(last=False)
 
     def take_dropped(self, pid: Pid | None) -> Dropped:
-        """Return and forget what a dead process left unhandled."""
         with self._lock:
             return Dropped() if pid is None else self.dropped.pop(pid, Dropped())
 
     def ended(self, proc: "Process") -> None:
-        """Add the messages of a process that has ended."""
         kind = class_of(proc)
         with self._lock:
             try:

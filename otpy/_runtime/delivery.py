@@ -106,7 +106,6 @@ def answer_later(me: Process, from_: From, ok: bool, value: Any) -> None:
 
 
 def send_from(me: Process, dest: Pid | Ref | At, message: Any) -> None:
-    """Send a message of the current process, on this node or to another."""
     node = me.node
     proc = node.procs.get(dest)  # type: ignore[arg-type]  # a ``Ref`` or ``At`` is not found
     if not me.may_send:
@@ -151,7 +150,6 @@ class Delivery:
     # Signals to any process.
 
     def signal(self, signal: Signal) -> None:
-        """Deliver a signal to its destination on this or another node."""
         node, dest = self.node, signal.dest
         # ``is_here``, inlined
         if dest.node != node.name and dest.node != node.original_identity.node:
@@ -181,7 +179,6 @@ class Delivery:
                 proc.submit(signal)
 
     def _offer(self, limit: Limit, sender: Pid, dest: Any, items: list[Any]) -> None:
-        """Deliver items to a process with a limit, without waiting."""
         for item in items:
             limit.offer(item)
         if not self.node.is_here(sender):
@@ -229,7 +226,6 @@ class Delivery:
 
     @uninterrupted
     def send_pending(self, pending: PendingSignals) -> None:
-        """Send the queued signals, and those that follow from them, until the queue is empty."""
         while pending:
             delivery, what = pending.popleft()
             if callable(what):
@@ -282,7 +278,6 @@ class Delivery:
         return limit is not None
 
     def limit_at(self, dest: Pid | Ref | At) -> Limit | None:
-        """Return the limit of the process of this node that ``dest`` leads to, or None."""
         pid = self.leads_to(dest) if self.node.is_here(dest) else None
         proc = None if pid is None else self.node.procs.get(pid)
         return None if proc is None else proc.limit
@@ -315,7 +310,6 @@ class Delivery:
             router.route(dest.node, message, session)
 
     def stream(self, me: Process, dest: Pid | At, cast: bool, body: Any) -> None:
-        """Send a message or a cast of the current process to another node."""
         router, connections = self.node.router, self.node.connections
         sent = self.limiting.get(dest.node)
         if sent is not None and sent.get(dest, 0) is not None:  # ``may_be_limited``, inlined

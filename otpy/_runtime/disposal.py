@@ -25,8 +25,6 @@ HOLD_LIMIT = 1.0  # seconds for which a destructor may hold up the objects behin
 
 
 class Disposal:
-    """The objects of one node that wait to be freed."""
-
     def __init__(self, name: str, simulated: bool) -> None:
         self._name = name
         self._simulated = simulated  # a simulation has one thread, so it frees objects at once
@@ -98,7 +96,6 @@ class Disposal:
             self._free_ready()
 
     def _free_ready(self) -> None:
-        """Free the values that no function refers to any more."""
         while self._ready:
             self._since = mine = clocks.monotonic()
             try:

@@ -84,7 +84,6 @@ class EventHistory:
             self._append(KeptEvent(self._wall(), self.number, event, plain, size))
 
     def add_late(self, event: str, make: Make, parts: tuple[Any, ...]) -> None:
-        """Keep an event whose data is built when it is read."""
         with self._lock:
             self.number += 1
             self._append(LateEvent(self._wall(), self.number, event, make, parts, LATE_SIZE))
@@ -140,8 +139,6 @@ class EventHistory:
 
 
 class Events:
-    """The telemetry events of one node."""
-
     def __init__(self, node: str = "", wall: Callable[[], float] = clocks.unix_time) -> None:
         self.handlers: Table = {}
         self.kept_handlers: Table = {}  # handlers of kept events only
@@ -158,7 +155,6 @@ class Events:
         table.setdefault(event, {})[handler_id] = handler
 
     def detach(self, handler_id: str) -> None:
-        """Remove a handler from all events."""
         for handlers in [*self.handlers.values(), *self.kept_handlers.values()]:
             handlers.pop(handler_id, None)
 

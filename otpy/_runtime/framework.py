@@ -57,8 +57,6 @@ class Framework(Protocol):
 
 
 class Joined:
-    """The framework of this program."""
-
     __slots__ = ("framework",)
 
     def __init__(self) -> None:

@@ -29,7 +29,6 @@ MAX_QUEUED_CALLS = 10_000  # calls queued behind a handler that hangs; further o
 
 
 def _needs_other_thread() -> bool:
-    """Return whether handlers must be called on another thread than this one."""
     me = THREAD.proc
     return shares_thread() or (me is not None and me.pooled)
 
@@ -108,7 +107,6 @@ class HandlerThread:
 
     @property
     def hangs(self) -> bool:
-        """True if the current call has run for longer than a process waits."""
         since = self._since
         return since is not None and clocks.monotonic() - since > HANDLERS_TIMEOUT
 

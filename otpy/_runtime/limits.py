@@ -53,8 +53,6 @@ Waiter = Callable[[int], None]  # gets the number of places that it may use
 
 
 class LimitOptions(NamedTuple):
-    """The checked options of a limit."""
-
     max_queue: int
     overflow: Overflow
 
@@ -102,13 +100,11 @@ def detach_limit(dead: Process) -> None:
 
 
 def limit_own(me: Process, options: LimitOptions) -> None:
-    """Set the limit of the current process."""
     me.node.delivery.remote_limits.announce(me, options)
     limit_of(me).set(options)
 
 
 def bypasses(item: Any) -> bool:
-    """Return whether a message is of a kind that no limit applies to."""
     return issubclass(type_of(item), BYPASSING)
 
 
@@ -119,7 +115,6 @@ def must_wait(me: Process) -> bool:
 
 
 def check_can_wait(receiver: str, remedy: str = AWAITED_SEND) -> None:
-    """Raise ``Busy`` where a wait for room would block an event loop."""
     if not may_wait():
         raise Busy(
             f"the mailbox of {receiver} is full, and a coroutine cannot wait here; use {remedy}"
@@ -127,8 +122,6 @@ def check_can_wait(receiver: str, remedy: str = AWAITED_SEND) -> None:
 
 
 class Limit:
-    """The limit of one mailbox, with the messages that count and the senders that wait."""
-
     def __init__(self, proc: Process) -> None:
         self.proc = proc
         self.size = UNBOUNDED
@@ -423,7 +416,6 @@ class Limit:
             self._freed += 1
 
     def uncount_first(self, item: Any) -> None:
-        """Note that the process has taken the first item of its mailbox."""
         self._freed += self._in_hand is not NOTHING
         self._in_hand = NOTHING
         if self._counted and self._counted[0] is item:
@@ -440,7 +432,6 @@ class Limit:
             self._held.append(item)
 
     def put_back(self) -> None:
-        """Note that the held items are in the mailbox again."""
         self._counted.extendleft(reversed(self._held))
         self._held.clear()
 
@@ -495,7 +486,6 @@ def _index_of(items: deque[Any], item: Any, earliest: int = 0) -> int | None:
 
 
 def _remove(items: deque[Any], item: Any, earliest: int = 0) -> bool:
-    """Remove the object that ``_index_of`` finds; return whether it was in."""
     index = _index_of(items, item, earliest)
     if index is not None:
         del items[index]

@@ -54,7 +54,6 @@ class Hooks:
         self.readers: dict[str, logging.Handler] = {}
 
     def reader_of(self, name: str, level: int) -> logging.Handler | None:
-        """Return the reader that wants such a record, if there is one."""
         reader = self.readers.get(name)
         return reader if reader is not None and level >= reader.level else None
 
@@ -121,7 +120,6 @@ def _outliving_configs(base: Any) -> type[logging.Logger]:
 
 
 def is_enabled(logger: logging.Logger, level: int) -> bool:
-    """Like ``isEnabledFor``, but return False below ``WARNING`` if ``IS_QUIET`` is set."""
     return logger.isEnabledFor(level) and (
         level >= logging.WARNING or not getattr(logger, IS_QUIET, False)
     )

@@ -69,7 +69,6 @@ def _is_copy_of(item: Any, sent: Any) -> bool:
 
 
 def dropped_text(count: int, what: str = "message") -> str:
-    """Return the clause about dropped messages for a report, or "" for zero."""
     return f", dropping {count} unhandled {what}{'' if count == 1 else 's'}" if count else ""
 
 
@@ -149,7 +148,6 @@ def hold(proc: Process, item: Any) -> None:
 
 
 def put_back(proc: Process) -> None:
-    """Return the held items to the front of the mailbox."""
     with proc.owned:
         held, proc.held = proc.held, None
         if held:

@@ -13,8 +13,6 @@ from typing import Any
 
 
 class Mark:
-    """A decorator that remembers the functions it was put on."""
-
     def __init__(self) -> None:
         # The reference to the code object keeps its id from being reused.
         self.functions: dict[int, CodeType] = {}

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
 
 class LocalNames:
-    """The table of registered names."""
-
     def __init__(self) -> None:
         self.lock = RLock()  # a signal handler may run while it is held
         self.table: dict[str, Pid] = {}
@@ -65,7 +63,6 @@ class LocalNames:
         return key
 
     def unregister(self, name: object, procs: "Mapping[Pid, Process]") -> None:
-        """Release the name. Raises ``NotRegistered``."""
         with self.lock:
             pid = self.table.pop(local_key(name), None)
             if pid is None:
@@ -132,7 +129,6 @@ def registered() -> list[str]:
 
 
 def not_distributed(name: Global, node: "Node") -> NotDistributed:
-    """Return the error for the use of a ``Global`` name on a node that is in no cluster."""
     needs = f"{shown(name)} needs a node of a cluster, and {node.name} is in none"
     if node.connections.why_local:
         return NotDistributed(f"{needs}: {node.connections.why_local}")

@@ -1,10 +1,4 @@
-"""Functions on this node and others: Elixir's ``Node``, public as ``otpy.node``.
-
-Node names are ``"name@host"``. A node is on the network once it has a mesh (``start_mesh``). Before
-that it is not ``alive()`` and reaches no other node. Functions that wait for another node work in
-any kind of process. In a coroutine they raise ``WouldBlockLoop`` before they do anything; use
-``await aio.node.ping(...)`` and so on there.
-"""
+"""Functions on this node and others: Elixir's ``Node``, public as ``otpy.node``."""
 
 from collections.abc import Callable
 from typing import Any, Literal

@@ -75,7 +75,6 @@ class Pool:
             del job
 
     def _next_job(self) -> Callable[[], None] | None:
-        """Wait for a job; return None if the thread is to end."""
         with self._lock:
             if self._stopped:
                 return None

@@ -116,7 +116,6 @@ class Problem:
         self.node.problems.report(self, sendable(text), level, after, exc_info)
 
     def clear(self, text: str | None = None) -> None:
-        """End the problem, if there is one, and log the recovery with ``text``."""
         if self.key in self.node.problems.open:
             self.node.problems.clear(self, text)
 
@@ -131,8 +130,6 @@ class Problem:
 
 
 class Problems:
-    """The open problems of one node."""
-
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._lock = RLock()  # a destructor may report a problem, too
@@ -169,7 +166,6 @@ class Problems:
             self._announce(one, step, now, error)
 
     def clear(self, problem: Problem, text: str | None) -> None:
-        """End a problem, and log the recovery."""
         with self._lock:
             one = self.open.pop(problem.key, None)
         if one is not None and one.shown:

@@ -376,7 +376,6 @@ class SpawnRequest(Monitor):
     replies: tuple[bool, ...]  # the outcomes to deliver: True for a pid, False for a reason
 
     def reply(self, holder: "Process", ref: Ref, ok: bool, what: Any) -> None:
-        """Send the result of the spawn to the requester, if it has asked for such results."""
         if ok in self.replies:
             holder.append(SpawnReply(ref, ok, what, self.tag))
 
@@ -668,7 +667,6 @@ class Process:
 
     @property
     def callee(self) -> Pid | At | None:
-        """The process whose answer this one waits for, if that is known."""
         called = self.call_to
         return called[1] if called is not None and called[0] == self.call_tag else None
 
@@ -742,7 +740,6 @@ class Process:
             self.taken += 1
 
     def extend(self, items: list[Any]) -> None:
-        """Append items to the mailbox, unless the process is dead."""
         if self.alive:
             if not self.mailbox:
                 self.answers = None
@@ -982,7 +979,6 @@ class Process:
         self.append(self.item_of(signal))
 
     def item_of(self, signal: Message | CallSignal | CastSignal) -> Any:
-        """Return the item of the mailbox that a signal brings."""
         if isinstance(signal, Message):
             return signal.body
         request = signal.request

@@ -76,7 +76,6 @@ class RemoteLimits:
     # The sending node.
 
     def may_be_limited(self, dest: Pid | At) -> bool:
-        """Return whether a message to ``dest`` may have to wait, now or later."""
         sent = self.peers.get(dest.node)
         return sent is not None and sent.get(dest, 0) is not None
 
@@ -225,14 +224,12 @@ class RemoteLimits:
             limit.when_free((peer, address), grant, keep=False)
 
     def closed(self, limit: Limit) -> None:
-        """Notify the nodes that have credit for a process that it has ended."""
         for (peer, address), session in limit.remote.copy().items():
             self._send(limit.proc.pid, peer, session, "unlimited", address)
 
     # Both.
 
     def began(self, peer: str) -> None:
-        """Exchange with a new peer whether there are limits."""
         router = self.node.router
         if router is not None and router.understands(peer, HAS_LIMITS):
             self._peer_has_limits(peer)

@@ -67,7 +67,6 @@ class OwnedResource(msgspec.Struct, frozen=True, eq=False):
 
     @property
     def over(self) -> bool:
-        """True if this is a socket that its user has closed or detached."""
         if not isinstance(self.resource, socket.socket):
             return False
         return socket.socket.fileno(self.resource) == -1
@@ -78,7 +77,6 @@ class OwnedResource(msgspec.Struct, frozen=True, eq=False):
         return self.plain and not lingers(self.resource)
 
     def shut_down(self) -> None:
-        """Shut down a socket that is closed next. Do nothing to another resource."""
         if isinstance(self.resource, socket.socket):
             try:
                 # Not a subclass's method: user code must not run where a death is handled.
@@ -105,7 +103,6 @@ def close(proc: "Process", owned: OwnedResource) -> None:
 
 @uninterrupted
 def close_here(proc: "Process", owned: OwnedResource) -> None:
-    """Close one resource as the current process; report a failure."""
     try:
         result = owned.close()
         if is_coroutine(result):
@@ -188,8 +185,6 @@ def _raise(error: BaseException) -> NoReturn:
 
 
 class ResourceTable:
-    """The owned resources of one node, and their owners."""
-
     def __init__(self, node: "Node") -> None:
         self._node = node
         self._lock = RLock()  # a signal handler may run while it is held
@@ -247,7 +242,6 @@ class ResourceTable:
             raise BadArgument(f"{what}({shown(resource)}): it belongs to {whose}, not to {pid!r}")
 
     def drop(self, pid: Pid, resource: object) -> None:
-        """End the ownership of ``pid``. Raises ``BadArgument`` if it is not the owner."""
         with self._lock:
             self._check("disown", pid, resource)
             self._remove(pid, resource)
@@ -411,7 +405,6 @@ class ResourceTable:
             self._offload_close(proc, [owned])
 
     def wait(self, timeout: float) -> None:
-        """Wait until the pool has closed its resources; log an error if ``timeout`` passes."""
         with self._idle:
             if self._idle.wait_for(lambda: not self._closing, timeout):
                 return

@@ -7,9 +7,7 @@ greenlet and hands the loop to another one. An idle behaviour holds no greenlet.
 - A process is woken through its record, never through a stored greenlet.
 - ``THREAD.proc`` is set before every switch to a process's body.
 
-Turns are limited by time. A process yields between two messages or callbacks once it has run for
-``TIME_SLICE``, and the scheduler polls for timers and for work of other threads as often. The
-counts that also end a turn are for simulations, whose clock stands still while a process runs.
+"Sharing a thread" in ``docs/internals.md`` describes the turns of the processes.
 """
 
 import heapq
@@ -57,11 +55,7 @@ FOREVER = float("inf")
 _SIGNAL_TYPES = frozenset(get_args(Internal))
 
 
-# Starting a node's own threads.
-
-
 def start_thread(thread: threading.Thread) -> None:
-    """Start a node's own thread. Raises ``NodeError`` if the system has no more threads."""
     try:
         thread.start()
     except BaseException as error:
@@ -169,7 +163,6 @@ class GreenProcess(Process):
         return over and THREAD.pending_signals is None  # else a destructor interrupts a send
 
     def yield_now(self) -> None:
-        """Let the other processes run before the body goes on."""
         sched = self.sched
         self.steps = 0
         self.body = getcurrent()
@@ -181,7 +174,6 @@ class GreenProcess(Process):
             self.raise_dead()
 
     def next_item(self) -> Any:
-        """Remove and return the oldest item of the mailbox, which must have one."""
         item = self.mailbox.popleft()
         if self.limit is not None:
             self.limit.uncount_first(item)
@@ -289,8 +281,6 @@ class Poller(Protocol):
 
 
 class WakeupPoller(Wakeup):
-    """A poller that waits for ``wake`` only."""
-
     def poll(self) -> None:
         pass
 
@@ -332,7 +322,6 @@ class Scheduler:
         """Do nothing. A simulation raises ``NotSimulated`` for a date of the real clock."""
 
     def begin(self) -> None:
-        """Start the thread. A second call does nothing."""
         if self.thread is not None:
             return
         with self._begun:
@@ -389,7 +378,6 @@ class Scheduler:
 
     @property
     def has_posts(self) -> bool:
-        """True if other threads have posted something that this one has not taken yet."""
         return bool(self.inbound)
 
     def awake(self) -> None:
@@ -418,7 +406,6 @@ class Scheduler:
             self.free.pop().throw()
 
     def arm(self, proc: GreenProcess, deadline: float) -> None:
-        """Have the scheduler check ``proc`` when ``deadline`` has passed."""
         self.sequence += 1
         proc.armed = deadline
         heapq.heappush(self.heap, (deadline, self.sequence, proc))
@@ -559,7 +546,6 @@ class Scheduler:
             self._failed("the end of a process", proc.pid)
 
     def _failed(self, what: str, whose: Any) -> None:
-        """Log a fault that would otherwise end this thread and all its processes."""
         LOG.exception("%s: %s failed: %r", self.name, what, whose)
 
     def poll(self) -> None:
@@ -600,7 +586,6 @@ class Scheduler:
             self.run_after_dispatch()
 
     def run_after_dispatch(self) -> None:
-        """Make the calls that were put off until the dispatch is over."""
         calls, self.after_dispatch = self.after_dispatch, {}
         for what, do in calls.items():
             try:
@@ -632,12 +617,10 @@ class Scheduler:
             self.expired(proc)
 
     def expired(self, proc: GreenProcess) -> None:
-        """Notify an idle behaviour that its timeout has passed."""
         self.ready.append(proc)
         proc.put(TIMED_OUT)
 
     def next_due(self) -> float | None:
-        """Return when the earliest deadline or timer is due, or None."""
         # Read each heap once: a thread that cancels a timer may replace the list meanwhile.
         heap = self.heap
         due = heap[0][0] if heap else None

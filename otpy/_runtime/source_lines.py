@@ -15,12 +15,10 @@ Steps = list[tuple[CodeType, int | None]]
 
 
 def place(code: CodeType, line: int | None) -> str:
-    """Return the text for a line of a function."""
     return f"{short_path(code.co_filename)}:{line} {code.co_name}"
 
 
 def places(lines: Iterable[tuple[CodeType, int | None]]) -> list[str]:
-    """Return the strings for the lines of a stack, without those in otpy itself."""
     own = [place(code, line) for code, line in lines if not code.co_filename.startswith(OTPY)]
     return own[-MAX_PLACES:]
 

@@ -34,7 +34,6 @@ SPAWNER = "spawn"  # the name in the address of a spawn signal
 
 
 def kind_of(fn: Callable[..., Any], green: bool) -> str:
-    """Return how a process with this body runs: "async", "green" or "thread"."""
     check_flag("green", green)
     return "async" if is_coroutine_function(fn) else "green" if green else "thread"
 

@@ -47,13 +47,9 @@ if TYPE_CHECKING:
 # silently stops waiting for its predecessor's ``asyncio.to_thread``, and calls are slower. Check
 # with tests/cluster/test_one_job_at_a_time.py and tests/election/test_end_of_term.py.
 #
-# Relies on internals of CPython: an event loop's ``_scheduled``, and that ``gc.get_referents``
-# finds the context of a task or timer. If these change, nothing warns of a scheduler that outlives
-# its term. Check with tests/election/test_leftovers.py.
-#
-# Relies on internals of CPython: a timer's ``_callback``. Without that attribute, the warning about
-# a timer that outlives its term lacks the timer's name, and also comes for the timers of connection
-# pools. Check with tests/election/test_leftovers.py.
+# Relies on internals of CPython: an event loop's ``_scheduled``, and a timer's ``_callback``. If
+# these change, the warning about a timer that outlives its term is missing, or also comes for the
+# timers of connection pools. Check with tests/election/test_leftovers.py.
 #
 # Relies on internals of CPython: a task's ``_exception``. Without that attribute, the process of a
 # failed task silently ends as if the task had succeeded. Check with tests/aio/test_aio_ends.py.
@@ -296,7 +292,6 @@ class TaskProcess(LockedProcess):
             self.task.cancel()
 
     def on_loop(self, do: Callable[..., Any], *args: Any) -> None:
-        """Call ``do(*args)`` on the event loop, from any thread."""
         try:
             self.loop.call_soon_threadsafe(do, *args)
         except RuntimeError:  # the loop is closed, and the task will never go on
@@ -380,7 +375,6 @@ class TaskProcess(LockedProcess):
             self.raise_dead()
 
     def _arm(self, deadline: float) -> None:
-        """Have the event loop check the wait when ``deadline`` has passed."""
         if self._alarm is not None:
             self._alarm.cancel()
         left = max(0.0, deadline - self.node.clock.now())
@@ -391,7 +385,6 @@ class TaskProcess(LockedProcess):
         self.check_wait()
 
     def check_wait(self) -> None:
-        """End the wait if its deadline has passed, or else set the timer for it."""
         future, until = self._future, self.deadline
         if future is None or until is None:
             return
@@ -451,7 +444,6 @@ class TaskProcess(LockedProcess):
             self._end_after_jobs(reason)
 
     def _end_after_jobs(self, reason: Any) -> None:
-        """End the process when the thread jobs that it awaited are over."""
         self.jobs = [job for job in self.jobs if not job.done()]
         if self.jobs:
             self.jobs[0].add_done_callback(lambda _: self._end_after_jobs(reason))
@@ -670,7 +662,6 @@ async def _call_step(step: Callable[..., Any], args: tuple[Any, ...]) -> None:
 
 
 def _in_scopes(node: "Node", loop: LoopInterface) -> Any:
-    """Return a loop that handles each item in a scope of the program's framework."""
     return WrappedLoop(loop, lambda item: scoped(node, partial(await_step, loop.handle, item)))
 
 

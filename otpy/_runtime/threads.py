@@ -164,11 +164,9 @@ class LockedProcess(Process):
         return item
 
     def has_unseen(self, seen: int) -> bool:
-        """Return whether the mailbox has items from position ``seen`` on."""
         return len(self.mailbox) > max(0, seen - self.dropped)
 
     def end(self, reason: Any) -> None:
-        """End the process, because its body is over."""
         self.body_over = True
         with self.lock:
             effects = self.die(self.ending.exit_reason(reason))
@@ -432,7 +430,6 @@ class ThreadProcess(Parking):
 
     @begins_process
     def run(self) -> None:
-        """Run the process on its thread, from start to end."""
         THREAD.proc = self
         if self.node.has_elections:
             ORIGIN.set(Origin(self))
@@ -491,8 +488,6 @@ class ThreadProcess(Parking):
 
 
 class ThreadActor(pykka.ThreadingActor):
-    """The Pykka actor that runs a thread process."""
-
     use_daemon_thread = True
 
     def __init__(self, proc: ThreadProcess) -> None:  # pyright: ignore[reportMissingSuperCall]
@@ -581,7 +576,6 @@ class PooledProcess(ThreadProcess):
             self._body_over.wait(seconds)
 
     def _submit_work(self) -> None:
-        """Let a thread of the pool handle the pending items."""
         try:
             self.node.pool.submit(self._take_work)
         except RuntimeError:

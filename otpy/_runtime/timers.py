@@ -34,8 +34,6 @@ class Timer(msgspec.Struct, eq=False):
 
 
 class Timers:
-    """The armed timers of a node, by time and by reference."""
-
     def __init__(self, node: "Node") -> None:
         self.node = node
         self.lock = RLock()  # a signal handler may run while it is held
@@ -84,7 +82,6 @@ class Timers:
         return max(0.0, timer.when - now)
 
     def _compact(self) -> None:
-        """Remove the cancelled timers from the heap if most of it is cancelled."""
         heap = self.heap
         size = len(heap)
         if size > 2 * len(self.armed) + MAX_CANCELLED_TIMERS:
@@ -95,7 +92,6 @@ class Timers:
                 self.heap = kept
 
     def read(self, ref: Ref, now: float) -> float | None:
-        """Return the seconds left, or None if the timer is not armed."""
         timer = self.armed.get(ref)
         return None if timer is None else max(0.0, timer.when - now)
 
@@ -106,7 +102,6 @@ class Timers:
         return any(one and one.setter is not None and one.period is None for one in timers)
 
     def forget(self, pid: Pid) -> None:
-        """Drop the timers to a pid, because the process has died."""
         if pid not in self.by_pid:
             return
         with self.lock:

@@ -43,7 +43,6 @@ class UnreadMessage(Notice):
         return f"an unreadable message of {self.peer}"
 
     def drop(self, node: "Node") -> None:
-        """Log that the message is lost."""
         LOG.error("%s: message of %s: %s", node.name, self.peer, self.why)
 
 
@@ -80,7 +79,6 @@ class Unread[K: Hashable]:
         return item in self.causes
 
     def add(self, item: K, why: str) -> None:
-        """Let an item wait, or change its cause."""
         with self._lock:
             first = not self.causes
             self.discard(item)
@@ -130,7 +128,6 @@ class Unread[K: Hashable]:
                 self.by_cause[cause] = self.by_cause.pop(cause)
 
     def report(self) -> None:
-        """Report the problem, or end it if no item waits."""
         with self._lock:
             why = next(iter(self.causes.values()), None)
         if why is None:

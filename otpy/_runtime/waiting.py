@@ -31,7 +31,6 @@ MAX_UNINDEXED = 8  # messages of a mailbox that a search for an answer reads wit
 
 
 def check_instant(value: object) -> None:
-    """Raise ``BadArgument`` unless ``value`` can be a time of ``monotonic_time``."""
     if not is_instant(value):
         raise BadArgument(f"abs: {shown(value)}; expected an instant of process.monotonic_time()")
 
@@ -231,7 +230,6 @@ def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
 
 
 def no_message(types: tuple[object, ...], timeout: float | None) -> ReceiveTimeout:
-    """Return the exception for a receive that got no message of ``types`` in time."""
     names = [kind.__name__ if isinstance(kind, type) else str(kind) for kind in types]
     wanted = ", ".join(names) or "any message"
     return ReceiveTimeout(f"no matching message ({wanted}) within {timeout} seconds")

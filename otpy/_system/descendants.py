@@ -30,7 +30,6 @@ def running(pids: Iterable[int]) -> set[int]:
 
 
 def children(parent: int | None = None) -> set[int]:
-    """Return the running children of a process, by default of this one."""
     parent = os.getpid() if parent is None else parent
     found = _by_proc(children_of(parent)) if LINUX else _by_ps()
     return {pid for pid, status in found.items() if status.parent == parent}
@@ -78,7 +77,6 @@ def below(root: int, skips: Callable[[int], bool] = lambda _: False) -> list[int
 
 
 def await_end(pid: int, seconds: float) -> None:
-    """Wait until any OS process has ended, or until the time is over."""
     until = clocks.monotonic() + seconds
     while running([pid]) and clocks.monotonic() < until:
         time.sleep(POLL_INTERVAL)

@@ -130,5 +130,4 @@ def allocate(file: BinaryIO, size: int) -> None:
 
 
 def is_mounted_read_only(path: Path) -> bool:
-    """Return whether the system says that a path is on a read-only file system."""
     return sys.platform != "win32" and bool(os.statvfs(path).f_flag & os.ST_RDONLY)

@@ -7,5 +7,4 @@ IS_FREE_THREADED = "free-threading" in sys.version
 
 
 def is_gil_requested() -> bool:
-    """Return whether Python was started with ``PYTHON_GIL=1`` or ``-X gil=1``."""
     return bool(getattr(sys.flags, "gil", None))

@@ -27,7 +27,6 @@ def limits() -> Limits:
 
 
 def set_limits(wanted: Limits) -> None:
-    """Set those limits that differ from the present ones."""
     for kind, limit in wanted.items():
         if resource.getrlimit(kind) != limit:
             resource.setrlimit(kind, limit)

@@ -99,7 +99,6 @@ def accept(listener: socket.socket, max_packet: int) -> socket.socket:
 
 
 def close(sock: socket.socket) -> None:
-    """Close a socket that this module has opened."""
     with _CHANGING, suppress(OSError):  # other code may have closed the descriptor
         _OPEN.discard(sock)
         sock.close()

@@ -29,7 +29,6 @@ def siblings(since: float) -> set[int]:
 
 
 def is_running(pid: int) -> bool:
-    """Return whether one of the ``siblings`` has not ended."""
     stat = _stat(pid)
     return bool(stat) and stat[STATE] not in ENDED
 

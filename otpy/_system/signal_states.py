@@ -8,7 +8,6 @@ from otpy._system.kernel import kernel_file
 
 
 def is_suspended(pid: int) -> bool:
-    """Return whether a signal such as SIGSTOP has stopped a process."""
     return "\nState:\tT" in kernel_file(f"/proc/{pid}/status")
 
 

@@ -19,7 +19,6 @@ OWN_GROUP: dict[str, Any] = (
 
 
 def existing(*names: str) -> tuple[int, ...]:
-    """Return the numbers of those signals that this system has."""
     return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
 
 
@@ -58,7 +57,6 @@ def interruptible_get[T](items: Queue[T] | SimpleQueue[T]) -> T:
 
 
 def send_to_self(number: int) -> None:
-    """Send a signal to this program, from any thread."""
     if sys.platform == "win32":
         signal.raise_signal(number)
     else:

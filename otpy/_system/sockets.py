@@ -51,7 +51,6 @@ def source_address(host: str) -> str:
 
 
 def set_tcp_option(sock: socket.socket, name: str, value: int) -> None:
-    """Set an option such as "TCP_KEEPIDLE", if this system has it."""
     if hasattr(socket, name):
         try:
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

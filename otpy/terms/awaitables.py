@@ -18,19 +18,16 @@ PARTIAL = {"_partialmethod", "__partialmethod__"}  # attributes of what ``partia
 
 
 def is_coroutine(value: object) -> "TypeGuard[types.CoroutineType[Any, Any, Any]]":
-    """Return whether a value is what a function made by ``async def`` returns."""
     return isinstance(value, types.CoroutineType)
 
 
 def is_unstarted(value: object) -> bool:
-    """Return whether a value is a coroutine whose code has not begun."""
     if not is_coroutine(value) or value.cr_running or value.cr_suspended:
         return False
     return value.cr_frame is not None
 
 
 def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
-    """Return whether ``await`` accepts a value."""
     if type(value) is types.CoroutineType:
         return True
     if isinstance(value, types.GeneratorType):  # ``types.coroutine`` makes such generators

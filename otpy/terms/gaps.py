@@ -25,7 +25,6 @@ class Gap:
 
 
 def gap_in(value: Any) -> Gap | None:
-    """Return the first gap in a value, or None."""
     if type_of(value) in (list, tuple):
         return next(filter(None, map(gap_in, value)), None)
     return value if issubclass(type_of(value), Gap) else None
@@ -41,6 +40,5 @@ def filled(value: Any) -> Any:
 
 
 def readable_reason(reason: Any) -> Any:
-    """Return an exit reason, or ``("unreadable", why)`` if it has a gap."""
     gap = gap_in(reason)
     return reason if gap is None else ("unreadable", gap.why)

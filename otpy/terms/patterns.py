@@ -110,7 +110,6 @@ def guarded(key: Any) -> Any:
 
 
 def _compares_as(kind: type, base: type) -> bool:
-    """Return whether a class has the hash and comparison of the built-in class ``base``."""
     return kind.__hash__ is base.__hash__ and kind.__eq__ is base.__eq__
 
 
@@ -215,7 +214,6 @@ def is_constant(pattern: Any) -> bool:
 
 
 def check_guards(guards: Any) -> Sequence[Guard]:
-    """Return the guards; raises ``BadArgument`` unless they are a list of functions."""
     if isinstance(guards, (list, tuple)):
         checked = cast("Sequence[Any]", guards)
         if all(map(callable, checked)):
@@ -269,7 +267,6 @@ class Clause:
         )
 
     def result(self, row: Row, bound: Bound) -> Any:
-        """Return the result for a row that matches."""
         return self.body(*row) if callable(self.body) else _filled(self.body, bound)
 
 
@@ -343,7 +340,6 @@ def _with_part(rows: list[Row], size: int, at: int, part: Any) -> list[Row]:
 
 
 def row_test(made: Sequence[Clause]) -> Callable[[Row], bool]:
-    """Return a function that says whether a row matches one of the clauses."""
     if len(made) == 1:
         test = made[0].test
         return lambda row: test(row, {})

@@ -46,7 +46,6 @@ def class_name(kind: Any) -> str:
 
 
 def name_in(module: str, name: str) -> str:
-    """Return the text for a class or function that has this name in a module."""
     own = module in ("builtins", "None") or module.partition(".")[0] == "otpy"
     return sendable(name if own else f"{module}.{name}")
 
@@ -156,7 +155,6 @@ def without_secrets(value: Any) -> Any:
 
 
 def _size(value: Any) -> int:
-    """Return about how many characters a plain value has."""
     if type(value) is str:
         return len(value)
     if is_list(value):

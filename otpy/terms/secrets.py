@@ -207,7 +207,6 @@ def _hidden(text: str, patterns: tuple[str, ...]) -> str:
 
 
 def _redacted_literal(found: re.Match[str]) -> str:
-    """Return a str in a ``repr``, with the key or field before it, without secrets."""
     name, quote, text = found["name"] or "", found["quote"], found["text"]
     word = name.strip("'\":= ").lower()
     if text and is_secret_name(word):

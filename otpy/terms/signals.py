@@ -187,7 +187,6 @@ Signal = (
 
 
 def dead_in(signal: Signal) -> Pid | None:
-    """Return the process whose end the signal reports, or None."""
     if isinstance(signal, (ReplySignal, DownSignal)):
         return signal.dead
     return signal.sender if isinstance(signal, ExitSignal) and signal.link else None

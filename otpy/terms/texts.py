@@ -462,7 +462,6 @@ class _Writer:
         self.inside: list[Any] = []  # the containers around the present value
 
     def of(self, value: Any) -> str:
-        """Return the beginning of a value's repr."""
         kind = type_of(value)
         if len(self.inside) >= MAX_LEVELS or any(one is value for one in self.inside):
             return self._spent("...")
@@ -533,7 +532,6 @@ class _Writer:
         return f"{name}({self._joined(parts, None)})"
 
     def _under(self, name: Any, value: Any) -> str:
-        """Return the text for the value of a field or a key."""
         is_hidden = self.redacting and is_secret(name, value)
         return self._spent(repr(HIDDEN)) if is_hidden else self.of(value)
 

@@ -131,7 +131,6 @@ class ChildTime(NamedTuple):
     drains: bool  # False in a restart after a crash, and in the cleanup after a test
 
     def end_of_call(self, seen: float, has_terminate: bool, cleanup_time: float) -> float:
-        """Return when a call without a timeout must end, which was first seen at ``seen``."""
         own = self.terminate_by if has_terminate else self.end_by
         limit = min(own, seen + own - self.began)  # it may have waited while siblings stopped
         if self.stop is not None and seen <= (shared := self.stop.end_of_tasks(cleanup_time)):
@@ -150,7 +149,6 @@ class NotesStop:
 
 
 def note_stop_request(proc: Process | None, seconds: float | None) -> None:
-    """Note that a process is about to be asked to stop within ``seconds``."""
     module = behaviour_of(proc).module
     if proc is not None and issubclass(type(module), NotesStop) and module.stop_request is None:
         now = proc.node.clock.now()
@@ -266,7 +264,6 @@ class Deadline:
         return ChildTime(now, terminate_by, end_by, own.until, stop, drains)
 
     def ancestry(self, pid: Pid) -> Iterator[Process]:
-        """Yield a process, its parent, and so on."""
         proc = self._node.procs.get(pid)
         while proc is not None:
             yield proc
@@ -299,7 +296,6 @@ class Deadline:
         return sum(_cleanup_time_of(proc) for proc in procs if proc.alive and proc not in besides)
 
     def is_reserve_needed(self) -> bool:
-        """Return whether a process that needs the reserve has yet to stop."""
         return any(proc.alive for proc in self._needing_reserve)
 
     def report_loss(

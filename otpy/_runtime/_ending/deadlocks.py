@@ -93,7 +93,6 @@ class Deadlocks:
             self._helped.pop(thread, None)
 
     def thread_working_for(self, proc: Process) -> Thread | None:
-        """Return the thread that is in ``working_for(proc)``, if there is one."""
         helpers = self._helped.copy().items()
         return next((thread for thread, (helped, _) in helpers if helped is proc), None)
 
@@ -210,7 +209,6 @@ class Deadlocks:
 
 
 def _report(child: Process, root: Process, call: From | None, outcome: str) -> None:
-    """Log a deadlock, unless the child itself has asked for the stop."""
     if child is not root and call != root.handling:
         why = f"it waits for {called(root)}, which waits for it to stop"
         child.node.deadline.report_loss(LOG, f"{called(child)} {outcome}, because {why}", WARNING)

@@ -159,7 +159,6 @@ class Watched:
         return CHECK_INTERVAL
 
     def check_time(self, now: float) -> None:
-        """End the loop of a process whose term still lasts, if its time is nearly over."""
         if self.armed_at == inf:
             if now >= self.loops_until or (now >= self.idle_until and self.is_idle()):
                 frames = self.pending.own_frames(frames_of(self.proc.thread))
@@ -301,7 +300,6 @@ class Interruptions:
         return watched is not None and watched.armed_at < inf
 
     def close(self) -> None:
-        """Stop watching threads, because the node has stopped."""
         for watched in list(self._watched.values()):
             watched.report()
             self.exits.cancel(watched.pending)
@@ -309,5 +307,4 @@ class Interruptions:
 
 
 def forbids_interruption(proc: Process) -> bool:
-    """Return whether the class of a process has ``interrupt="never"``."""
     return getattr(server_class(proc), "_otpy_interrupt", "once") == "never"

@@ -166,7 +166,6 @@ def note_threads_of_start(
 
 
 def _origin_in(context: Context) -> Origin | None:
-    """Return the process that a context comes from, or None if the context does not say."""
     origin = context.get(ORIGIN)
     if origin is None and context.get(TASK_PROCESS) is not None:
         from otpy._runtime.tasks import creator_in
@@ -181,6 +180,5 @@ def _listed(leftovers: list[str]) -> str:
 
 
 def _code_name(dead: Process) -> str:
-    """Return the name of the function or class that a process has run."""
     name = dead.began_with if isinstance(dead, LockedProcess) else None
     return name or "A process"

@@ -82,7 +82,6 @@ class OldTerms:
             self._node.interruptions.watch_dead(proc, terms)
 
     def watch(self, proc: Process, terms: list[Term], runs: Callable[[], bool]) -> None:
-        """Watch the code of a process from now on, until ``runs()`` is False."""
         node = self._node
         subject = str(first_function(proc)).removesuffix(".init")
         code = _Code(proc, terms, runs, subject, node.clock.now() + node.orphan_grace)
@@ -139,7 +138,6 @@ def _described(code: _Code) -> str:
 
 
 def _frames(proc: Process) -> list[FrameType]:
-    """Return the frames of the thread that works for a process, or else its own."""
     found = frames_of(proc.node.deadlocks.thread_working_for(proc))
     for job in proc.jobs.copy() if is_task(proc) else ():
         found = found or frames_of_job(job)

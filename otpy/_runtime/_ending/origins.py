@@ -102,7 +102,6 @@ def current_terms() -> list["Term"]:
 
 
 def current_loan(origin: Origin | None) -> Loan | None:
-    """Return the loan under which the calling code works, given its origin."""
     if JOB.loan is not None or origin is not None:
         return JOB.loan
     loan: Loan | None = JOB_LOAN.get()
@@ -144,7 +143,6 @@ def context_for_helper() -> Context:
 
 
 def current_origin() -> Origin | None:
-    """Return the process for which the calling code works, or None if there is none."""
     origin = ORIGIN.get()
     for proc in (current_or_none(), THREAD.proc):
         # Skip a process that has neither a function nor a server loop. Such a process only provides

@@ -56,8 +56,6 @@ INTERRUPTED = (
 
 
 class _Case(msgspec.Struct, eq=False):
-    """The state of one orphan."""
-
     died: float
     # The time of death on the real clock. ``join`` needs this, because threads run in real time
     # even if the node's clock does not.
@@ -127,11 +125,9 @@ class Orphans(dict[Pid, "ThreadProcess"]):
                 self._report(proc, case, self._node.clock.now(), found)
 
     def close(self) -> None:
-        """Stop watching threads, because the node has stopped."""
         self._cases.clear()
 
     def drop(self, pid: Pid) -> None:
-        """Remove an orphan, because its thread has ended."""
         self.pop(pid, None)
         self._cases.pop(pid, None)
 
@@ -195,7 +191,6 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             interrupter.cancel()
 
     def _successors(self, proc: "ThreadProcess", case: _Case) -> dict[Any, Pid]:
-        """Return the processes that have the orphan's names now, by name."""
         service = self._node.name_services.get("global")
         if service is None:
             return {}

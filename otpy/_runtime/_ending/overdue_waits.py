@@ -60,7 +60,6 @@ class OverdueWaits:
         self._first_seen: dict[tuple[Pid, int], float] = {}
 
     def forget(self) -> None:
-        """Forget the calls that an earlier stop has seen."""
         self._first_seen = {}
 
     def end(self, children: Iterable[tuple[Process, ChildTime]]) -> float:

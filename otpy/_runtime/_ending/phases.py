@@ -85,7 +85,6 @@ class LingeringWork:
         return bool(self._entries)
 
     def left(self) -> list[Any]:
-        """Return the processes and pool calls that still run."""
         with self._lock:
             return list(self._entries)
 

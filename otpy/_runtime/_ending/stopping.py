@@ -40,7 +40,6 @@ class Readiness:
 
     @property
     def seconds(self) -> float:
-        """The time since the node began to start."""
         return self._node.clock.now() - self.began
 
     def enter(self, phase: Phase, reason: Any = "started") -> None:
@@ -56,8 +55,6 @@ class Readiness:
 
 
 class Stopping:
-    """The hooks and the state of one node's stop."""
-
     def __init__(self, node: "Node") -> None:
         self.node = node
         self.reason: Any = None
@@ -93,7 +90,6 @@ class Stopping:
         return self.node.state == "running" and bool(self.before)
 
     def prepare(self, reason: Any, timeout: float) -> None:
-        """Set the deadline, drain the node and run the ``before_stop`` hooks."""
         node = self.node
         node.deadline.begin(timeout, setting="timeout= of Node.stop")
         node.readiness.enter("stopping", reason)
@@ -150,7 +146,6 @@ class Stopping:
         ).start()
 
     def end(self) -> None:
-        """Run the ``after_stop`` hooks, then wake the callers of ``wait``."""
         try:
             for hook in self.after:
                 self._call(hook, "after", self.reason)

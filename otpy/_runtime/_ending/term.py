@@ -202,7 +202,6 @@ class Term:
             term.members.pop(dead, None)
 
     def running(self) -> list[Process]:
-        """Return the dead members whose code still runs."""
         for proc in self.unfinished.copy():
             if not runs_code(proc):
                 self.unfinished.pop(proc, None)
@@ -297,7 +296,6 @@ class Term:
                 _signal(starter, proc)
 
     def _nested_members(self) -> Iterator[Process]:
-        """Yield the members, and those of the terms that they hold."""
         for proc in self.members.copy():
             yield proc
             for term in proc.term.held_by(proc) if proc.term is not None else ():
@@ -367,7 +365,6 @@ def _has_leaving_os_process(proc: Process) -> bool:
 
 
 def _joined_by(proc: Process) -> Term | None:
-    """Return the term of which a process is a member."""
     return next((term for term in outwards(proc.term) if term.holder is not proc), None)
 
 

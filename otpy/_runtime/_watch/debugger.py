@@ -42,8 +42,6 @@ NO_PAUSES = Pauses()
 
 
 class Prompts:
-    """The results of a node's scans for debugger prompts."""
-
     def __init__(self) -> None:
         self.threads: set[int] = set()  # the ids of the threads at a prompt in the latest scan
         self.scanned_at = -inf

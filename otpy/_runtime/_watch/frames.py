@@ -82,7 +82,6 @@ def frames_of_task(task: "asyncio.Task[Any] | None") -> list[FrameType]:
 
 
 def frames_of_job(job: "Future[Any]") -> list[FrameType]:
-    """Return the frames of the thread that runs a job of a ``ThreadPoolExecutor``."""
     for stack in all_stacks():
         for frame in filter(_runs_job, stack):
             if getattr(variable_of(frame, "self"), "future", None) is job:
@@ -91,7 +90,6 @@ def frames_of_job(job: "Future[Any]") -> list[FrameType]:
 
 
 def variable_of(frame: FrameType, name: str) -> Any:
-    """Return the value of a local variable in a frame of any thread, or None."""
     return paused.variable(frame, name) if IS_FREE_THREADED else frame.f_locals.get(name)
 
 

@@ -97,7 +97,6 @@ def frames_of(thread: threading.Thread | None) -> list[FrameType]:
 
 
 def all_stacks() -> Iterator[list[FrameType]]:
-    """Yield the frames of each thread, the innermost first."""
     return stacks_from(top_frames().values())
 
 
@@ -149,7 +148,6 @@ def callers_of(top: FrameType | None) -> list[FrameType]:
 
 
 def outwards(frame: FrameType | None) -> Iterator[FrameType]:
-    """Yield a frame of this thread, then its caller, and so on."""
     while frame is not None:
         yield frame
         frame = frame.f_back
@@ -165,14 +163,12 @@ def shown_stack(frames: list[FrameType]) -> list[str]:
 
 
 def package_of(thing: Any) -> str:
-    """Return the top-level package of a class or function."""
     if type(thing) is partial:
         return package_of(thing.func)  # pyright: ignore[reportUnknownMemberType]
     return str(getattr(thing, "__module__", None) or "").partition(".")[0]
 
 
 def package_of_process(proc: "Process") -> str:
-    """Return the top-level package of the code that a process runs."""
     return package_of(server_class(proc) or user_function(proc.fn))
 
 
@@ -281,12 +277,10 @@ class PendingExit:
         self.is_cancelled = False
 
     def own_frames(self, frames: list[FrameType]) -> list[FrameType]:
-        """Return those frames of the thread's stack that run the user's code."""
         self.package = own_package(frames, self.package)
         return [frame for frame in frames if is_own(frame, self.package)]
 
     def function_begins(self, frame: FrameType) -> None:
-        """Raise the exception at the beginning of a function, if that is safe."""
         callers = (one.f_code.co_name for one in outwards(frame))
         if is_own(frame, self.package) and SPARED.isdisjoint(callers):
             self.raise_in(frame)

@@ -58,13 +58,11 @@ def item_places(code: CodeType) -> dict[int, int]:
 
 
 def waits_for_item(frame: FrameType) -> bool:
-    """Return whether a frame waits for the next item of a ``for``."""
     at = frame.f_lasti
     return any(wait <= at < taking for taking, wait in item_places(frame.f_code).items())
 
 
 def handlers_of(code: CodeType) -> dict[int, int]:
-    """Return the offset of the exception handler for each offset that has one."""
     import dis
 
     bytecode: Any = dis.Bytecode(code)

@@ -24,7 +24,6 @@ from typing import Any
 
 
 def stacks_from(tops: Iterable[FrameType]) -> list[list[FrameType]]:
-    """Return each of these frames with its callers, the innermost first."""
     stacks = [[top] for top in tops]
     callers = [_follow(top, repeat("f_back")) for (top,) in stacks]
     _read(map(list[FrameType].extend, stacks, callers))

@@ -51,8 +51,6 @@ class Interval(msgspec.Struct):
 
 
 class Sampling:
-    """The readings of one node."""
-
     def __init__(self) -> None:
         self.busy: defaultdict[Pid, float] | None = None  # seconds; None while nobody asks
         self._lock = threading.Lock()

@@ -103,7 +103,6 @@ def untimed(me: Process) -> Generator[None]:
 
 
 def note_task(server: Process, task: Pid) -> None:
-    """Note that the present callback of a server has started a task."""
     tasks = timing_of(server).tasks
     while tasks and tasks[-1] not in server.node.procs:  # the callback may run forever
         tasks.pop()
@@ -137,7 +136,6 @@ class Stalls:
         return not all((timing := proc.timing) and timing.is_settled for proc in busy)
 
     def fire(self, now: float) -> None:
-        """Make the check that is due."""
         passed, self._checked_at = min(now - self._checked_at, 2 * self._interval), now
         least = max(SHORTEST_INTERVAL, len(self._node.procs) * INTERVAL_PER_PROCESS)
         self._interval = max(least, min(CHECK_INTERVAL, self._shortest / 4))
@@ -174,7 +172,6 @@ class Stalls:
                 timing.allowance = behaviour_of(proc).allowance() or Allowance()
 
     def _overdue(self, busy: list[Process], is_problem: bool = True) -> Overdue:
-        """Return the overdue callbacks whose allowance has the given value of ``is_problem``."""
         found: Overdue = {}
         for proc in busy:
             timing = proc.timing
@@ -234,7 +231,6 @@ def _holds_event_loop(proc: Process) -> bool:
 
 
 def _summary(subject: str, stalled: list[tuple[Process, Timing]]) -> str:
-    """Describe the longest-running stalled callback of a class, and count the other stalls."""
     text = _described(subject, *max(stalled, key=lambda one: one[1].seconds))
     if len(stalled) > 1:
         text += f". {len(stalled) - 1} more processes of this class are stalled"
@@ -242,7 +238,6 @@ def _summary(subject: str, stalled: list[tuple[Process, Timing]]) -> str:
 
 
 def _described(subject: str, proc: Process, timing: Timing) -> str:
-    """Return a sentence that says which callback of which process is stalled, and where."""
     frames, kind = frames_now(proc), class_of(proc)
     callback = callback_of(frames, kind if isinstance(kind, type) else None, None)
     is_init = timing.allowance is not None and not timing.allowance.is_problem

@@ -33,7 +33,6 @@ LATE_PERIODS = 3  # late periods, less the timely ones between them, before the 
 
 
 def check_switch_interval(seconds: object) -> None:
-    """Raise ``BadArgument`` unless the value is None or a usable interval."""
     if seconds is not None and not (is_seconds(seconds) and SHORTEST <= seconds <= LONGEST):
         raise BadArgument(
             f"switch_interval={shown(seconds)}; expected seconds from {SHORTEST:f} to {LONGEST:g}, "
@@ -42,7 +41,6 @@ def check_switch_interval(seconds: object) -> None:
 
 
 def set_switch_interval(seconds: float | None) -> None:
-    """Set the interval of the whole program, unless ``seconds`` is None."""
     if seconds is not None:
         sys.setswitchinterval(seconds)
 

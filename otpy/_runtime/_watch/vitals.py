@@ -1,8 +1,6 @@
 """The figures of one node: read by its watchdog at intervals, and kept for an hour.
 
-Every 5 seconds the watchdog reads the queue of each process. It reads some thousand processes at a
-time, so that it holds up no scheduler. A long queue causes one warning, and the event
-``queue_long``.
+The watchdog reads the queues in batches, so that it holds up no scheduler.
 """
 
 import threading
@@ -57,8 +55,6 @@ class Record(NamedTuple):
 
 
 class Vitals:
-    """The latest check of a node's queues, and the records of the last hour."""
-
     def __init__(self, node: "Node") -> None:
         self._node = node
         self.check_interval = CHECK_INTERVAL
@@ -131,7 +127,6 @@ class Vitals:
         self.handled = max(self.handled, handled + sum(list(self._node.counts.handled.values())))
 
     def _warn(self, proc: "Process") -> None:
-        """Warn of a queue that is still long, unless the process has a limit that allows it."""
         count, limit = queue_length(proc), proc.limit
         allowed = limit is not None and count <= limit.size < UNBOUNDED
         if count < LONG_QUEUE or allowed or proc.pid in self._warned:

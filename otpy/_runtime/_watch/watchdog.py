@@ -72,7 +72,6 @@ class _Watch:
         self.begin(0, 0.0)
 
     def begin(self, turn: int, now: float) -> None:
-        """Start to observe another dispatch."""
         self.turn = turn
         self.since = now
         self.held = 0.0  # seconds
@@ -105,7 +104,6 @@ class Watchdog:
 
     @staticmethod
     def check_limit(green_limit: object) -> None:
-        """Raise ``BadArgument`` unless the limit is a number above 0, or ``float("inf")``."""
         if not is_seconds(green_limit) or green_limit == 0:
             raise BadArgument(f"green_limit={shown(green_limit)}; expected seconds, more than 0")
 

@@ -116,7 +116,6 @@ class NamedRef(FollowingRef):
         return None if pid is None else node.procs.get(pid)
 
     def _look_up(self) -> "pykka.ActorRef[Any] | None":
-        """Return the reference of the process that has the name now."""
         if (proc := self._holder()) is None:
             return None
         ref, earlier = ref_of(proc), self._actors
@@ -191,7 +190,6 @@ class NamedRef(FollowingRef):
 
 
 def _actor_of(ref: Any) -> Any:
-    """Return the actor of a reference, or None if it does not exist yet, or any more."""
     if isinstance(ref, FollowingRef):
         return ref.find_actor()
     return ref._actor_weakref() if hasattr(ref, "_actor_weakref") else ref._actor

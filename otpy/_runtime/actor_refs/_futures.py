@@ -156,7 +156,6 @@ class Answer(AwaitableFuture):
 
 
 def check_may_block() -> None:
-    """Raise ``WouldBlockLoop`` on the thread of a running event loop."""
     me = THREAD.proc
     on_loop = (me is None or me.sched is None) and running_loop() is not None
     if on_loop and sync_code() is None:
@@ -167,5 +166,4 @@ def check_may_block() -> None:
 
 
 def fail(future: "pykka.Future[Any]", error: Exception) -> None:
-    """Make a future raise an exception."""
     future.set_exception((type(error), error, None))

@@ -66,7 +66,6 @@ class Inbox:
         self.pid = pid
 
     def put(self, envelope: Envelope[Any], /) -> None:
-        """Send a message, or make a call whose answer goes to ``reply_to``."""
         message, future = envelope.message, envelope.reply_to
         if isinstance(future, Answer):
             future.of = self.pid
@@ -152,7 +151,6 @@ class Inbox:
         fail(future, dead)
 
     def get(self) -> NoReturn:
-        """Raise ``TypeError``, because only the process itself reads its mailbox."""
         raise TypeError(f"only {self.pid!r} itself takes from its mailbox")
 
     def empty(self) -> bool:
@@ -235,8 +233,6 @@ class AwaitableRef(pykka.ActorRef[Any]):
 
 
 class ProcessRef(AwaitableRef):
-    """A Pykka reference to an otpy process."""
-
     def __init__(self, stand: Stand) -> None:
         super().__init__(stand)
         self.stand = stand  # a strong reference, because the base class keeps a weak one
@@ -280,10 +276,7 @@ class ProcessProxy(pykka.ActorProxy[Stand]):
 
 
 class ProxiedName(pykka.CallableProxy[Stand]):
-    """A callable name of a proxy."""
-
     def get(self, *, timeout: float | None = None) -> NoReturn:
-        """Raise ``AttributeError``, because a proxy has no attributes to read."""
         raise AttributeError(
             f"{self._attr_path[0]!r} cannot be read: the state of {self.actor_ref} is its own; "
             f"call it: proxy.{self._attr_path[0]}()"

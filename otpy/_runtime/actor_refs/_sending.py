@@ -88,7 +88,6 @@ class ReplyReceiver(LockedProcess):
         send_signal(self.node, CallSignal(self.pid, pid, self.pid.request(tag), kind, request))
 
     def watch(self, pid: Pid) -> None:
-        """Monitor ``pid`` and wait for its ``Down``."""
         ref = self.node.new_ref(self.pid.number)
         self.monitors = {ref: Monitor(pid, None)}
         self.node.delivery.signal(MonitorSignal(self.pid, pid, ref))
