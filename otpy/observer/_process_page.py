@@ -34,7 +34,8 @@ def process(poll: Poll, query: Mapping[str, str], first: bool) -> Data:
 
 def _key(poll: Poll, query: Mapping[str, str]) -> Data:
     label = query["key"]
-    asked = begin(partial(poll.ask, "stored_key", costly=True, text=label))
+    text = query.get("row", label)
+    asked = begin(partial(poll.ask, "stored_key", costly=True, text=text, horde=query.get("horde")))
     running = _running_keys(poll, key_from(label), label)
     stored = merged_stored(asked.result())
 

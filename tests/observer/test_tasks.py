@@ -81,6 +81,18 @@ def test_an_operator_clears_up_after_an_outage(page, observe, nodes, tmp_path):
     assert "mail_shop.py" in details.partition("Last frames")[2]
 
 
+def test_a_task_links_to_a_stopped_key_whose_password_is_hidden(page, observe, nodes):
+    key = "https://ann:s3cret@shop.test"
+    nodes.call("a", mail_shop.mail, [key])
+    await_statuses(nodes, failed=1)
+    nodes.call("a", horde.stop, "users", (mail_shop.User, key))
+    page.open(observe(nodes).link)
+    page.click("Tasks", "nav")
+    page.click("https://ann:***@shop.test", "main")
+    page.wait_text("stored in the horde users")
+    assert "s3cret" not in page.run(f"{TEXT} + location.href")
+
+
 def test_an_action_needs_its_permission_and_a_task_that_is_still_troubled(observe, nodes):
     (failed,) = nodes.call("a", mail_shop.mail, ["ann"])
     (planned,) = nodes.call("a", mail_shop.mail, ["ann"], 1, 9000)

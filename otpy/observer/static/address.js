@@ -37,5 +37,6 @@ export function change(parts, delay = 0) {
 
 // A restarted node uses the numbers of its pids again, so a link to a process names the incarnation.
 export const toProcess = (pid, incarnation) => to("process", { of: pid, incarnation });
-export const toKey = (one) => to("process", { key: one.key_label, class: one.class, horde: one.horde });
+// A label that hides a secret does not identify its key, so such a link also names the row.
+export const toKey = (one) => to("process", { key: one.key_label, class: one.class, horde: one.horde, row: one.key_label.includes("***") ? one.row_id : null });
 export const toTask = (id, horde, row) => to("tasks", { of: id, horde, row });
