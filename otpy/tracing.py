@@ -40,6 +40,7 @@ from otpy.terms.values import is_tuple
 
 HANDLES = create_key("otpy-handles")  # true while a process handles a call or cast of a trace
 PROPAGATOR = TraceContextTextMapPropagator()
+type _Sending = AbstractContextManager[_Present]
 
 
 def start() -> None:
@@ -130,19 +131,13 @@ class _OpenTelemetry:
 
     # The sending side.
 
-    def call(
-        self, me: Process, server: Any, request: Any
-    ) -> AbstractContextManager[_Present] | None:
+    def call(self, me: Process, server: Any, request: Any) -> _Sending | None:
         return self._span(me, server, request, SpanKind.CLIENT) if get_current() else None
 
-    def cast(
-        self, me: Process, server: Any, request: Any
-    ) -> AbstractContextManager[_Present] | None:
+    def cast(self, me: Process, server: Any, request: Any) -> _Sending | None:
         return self._span(me, server, request, SpanKind.PRODUCER) if get_current() else None
 
-    def _span(
-        self, me: Process, server: Any, request: Any, kind: SpanKind
-    ) -> AbstractContextManager[_Present] | None:
+    def _span(self, me: Process, server: Any, request: Any, kind: SpanKind) -> _Sending | None:
         if not otel.get_current_span().is_recording():
             present = self.sending(me)
             return None if present is None else nullcontext(present)

@@ -207,7 +207,7 @@ class MySQLTable(NodeTable):
 
     def __init__(self, url: object, cluster: str, creates: bool) -> None:
         self.primary = mysql_driver.primary_of(url)
-        super().__init__(self.primary.dialer, cluster, creates)
+        super().__init__(self.primary, cluster, creates)
 
     def _create(self) -> None:
         self._run(self.SCHEMA, {})

@@ -31,8 +31,6 @@ SOURCE = "the function that gives the store's address"
 
 
 class UrlObject(Protocol):
-    """SQLAlchemy's ``URL``."""
-
     def render_as_string(self) -> str: ...
 
 
@@ -102,8 +100,6 @@ def url_key(url: Url | None) -> Hashable:
 
 
 class _Call(Future[Any]):
-    """One call of a function."""
-
     def __init__(self, function: Callable[[], object], wait: float) -> None:
         super().__init__()
         self.function, self.wait, self.expires = function, wait, clocks.monotonic() + wait

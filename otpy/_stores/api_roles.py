@@ -76,8 +76,6 @@ class ExposedTable(StoreRefused):
 
 
 class Exposure(NamedTuple):
-    """A table that one API role can use."""
-
     table: str
     qualified: str
     api_role: str

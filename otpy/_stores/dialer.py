@@ -22,8 +22,6 @@ KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 
 
 class Closable(Protocol):
-    """The connection of a driver."""
-
     def close(self) -> None:
         """Close it, also if it is closed already."""
 
@@ -56,7 +54,6 @@ class Dialer[A, C: Closable]:
 
     @property
     def route(self) -> Route:
-        """The order in which the current node tries the servers."""
         return route_to(self.hosts)
 
     @property
@@ -180,7 +177,6 @@ class Dialer[A, C: Closable]:
 
     @property
     def where(self) -> str:
-        """The latest server, for messages."""
         name, port = self.hosts[self.index]
         resolved = f" ({self._address})" if self._address and self._address != name else ""
         return self._described(name, resolved, port)

@@ -16,7 +16,6 @@ def listed_hosts(values: Iterable[str]) -> list[str]:
 
 
 def split_port(host: str) -> tuple[str, str]:
-    """Return a host's name and its port, which is empty if the host has none."""
     found = HOST.fullmatch(host)
     if found is None:
         return host, ""

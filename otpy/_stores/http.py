@@ -68,15 +68,12 @@ Urls: TypeAlias = str | Sequence[str] | Callable[[], str | Sequence[str]]
 Endpoints: TypeAlias = tuple[Endpoint, ...] | Changing[tuple[Endpoint, ...]]
 
 
-def _scheme(tls: UsesTls) -> str:
-    return "https" if tls else "http"
-
-
 def _parsed(url: object, port: int | None, tls: UsesTls) -> Endpoint | None:
     """Return the endpoint for a URL, ``host`` or ``host:port``, or None for anything else."""
     text = trimmed(url) if isinstance(url, str) else ""
+    scheme = "https" if tls else "http"
     try:
-        parts = urlsplit(text if "://" in text else f"{_scheme(tls)}://{text}")
+        parts = urlsplit(text if "://" in text else f"{scheme}://{text}")
         given = parts.port
     except ValueError:
         return None
@@ -121,7 +118,7 @@ def _listed(
     if found and None not in found:
         return tuple(filter(None, found))
     bad = urls if is_text else urls[found.index(None)]  # whole, since a password may have a comma
-    expected = f"a URL such as {_scheme(tls)}://10.0.0.1:{port or (443 if tls else 80)}"
+    expected = f"a URL such as {_parsed('10.0.0.1', port, tls)}"
     if isinstance(bad, str) and ("@" in bad or "?" in bad):
         expected += "; a user, a password or a token is an option of its own"
     raise BadArgument(f"{what}: {option}={shown_address(bad)}: expected {expected}")
@@ -146,12 +143,10 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
 
     @property
     def endpoint(self) -> Endpoint:
-        """The endpoint of the latest request."""
         return self.url[self.index]
 
     @property
     def may_use_tls(self) -> bool:
-        """True if an endpoint has TLS, or if a function gives the endpoints."""
         return self._changing is not None or any(at.tls for at in self.url)
 
     def check_files(self) -> None:

@@ -64,7 +64,6 @@ class MySQLUrl:
 
 
 def is_mysql_url(text: str) -> bool:
-    """Return whether a string has one of the schemes of MySQL."""
     return re.match(SCHEME, trimmed(text)) is not None
 
 

@@ -91,7 +91,6 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
                 return results
 
     def bound(self, statement: str, values: Sequence[Any] | dict[str, Any]) -> str:
-        """Return a statement with its values in place."""
         cursor: Any = pymysql.cursors.Cursor(self)
         text: str = cursor.mogrify(statement, values)
         return text
@@ -133,14 +132,13 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
                 self._busy.release()
 
     def close(self) -> None:
-        """Close the connection, also if it is closed already."""
         self._was_closed = True
         self.limit(0.0)
         with suppress(pymysql.Error):
             super().close()
 
 
-class Primary:
+class Primary(Dialer[MySQLUrl, Connection]):
     """The server that takes writes. Its methods raise ``StoreError``.
 
     A connection ``for_jobs`` has the server's own settings, and takes one statement at a time.
@@ -148,25 +146,11 @@ class Primary:
 
     def __init__(self, url: MySQLUrl | Changing[MySQLUrl], for_jobs: bool = False) -> None:
         self.for_jobs = for_jobs
-        self.dialer: Dialer[MySQLUrl, Connection] = Dialer("MySQL", url, self._greet)
-
-    @property
-    def is_connected(self) -> bool:
-        """False before the first connection, and after one has been given up."""
-        return self.dialer.is_connected
-
-    @property
-    def server_count(self) -> int:
-        """The number of servers that a request may begin with."""
-        return self.dialer.server_count
-
-    def connected(self, until: float) -> Connection:
-        """Return the connection, or a new one if the server has closed it."""
-        return self.dialer.connected(until)
+        super().__init__("MySQL", url, self._greet)
 
     def ask(self, statements: str, values: dict[str, Any], until: float) -> list[Result]:
         """Run statements, each as a transaction, on a server that takes writes."""
-        connection = self.dialer.connected(until)
+        connection = self.connected(until)
         try:
             *results, flags = connection.ask(
                 f"{connection.bound(statements, values)}; {IS_READ_ONLY}", until
@@ -179,15 +163,15 @@ class Primary:
     def check(self, flags: Result) -> None:
         """Disconnect and raise ``StoreError`` if the result of ``IS_READ_ONLY`` shows a replica."""
         if _is_read_only(flags):  # a replica may have returned outdated rows
-            raise StoreError(self.dialer.failed("it is read-only"))
+            raise StoreError(self.failed("it is read-only"))
 
     def error(self, error: Exception) -> StoreError:
         """Return what to raise for an error of PyMySQL, and leave a server that has failed."""
         code = error_code(error)
         if not code or code in CLIENT_ERRORS or code in READ_ONLY or code in UNAVAILABLE:
-            return StoreError(self.dialer.failed(_text(error)))
+            return StoreError(self.failed(_text(error)))
         kind = StoreRefused if code in LASTING else StoreError
-        return kind(f"{self.dialer.where}: {_text(error)}")
+        return kind(f"{self.where}: {_text(error)}")
 
     def risks(self, until: float) -> list[str]:
         """Return the settings with which the server could lose or contradict a commit."""
@@ -205,10 +189,10 @@ class Primary:
         return risks
 
     def _greet(self, address: str, until: float) -> Connection:
-        url, is_local = self.dialer.url, is_socket_path(address)
+        url, is_local = self.url, is_socket_path(address)
         tls = None if is_local and not url.needs_tls else url.tls
         connection = Connection(
-            host=url.hosts[self.dialer.index][0],
+            host=url.hosts[self.index][0],
             user=url.user or None,
             password=url.password.encode(),
             database=url.database,
@@ -224,7 +208,7 @@ class Primary:
         vars(connection).update(_secure=is_local, _ssl_required=url.needs_tls)
         if not url.needs_tls:
             connection.client_flag &= ~CLIENT.SSL
-        plain = self.dialer.socket_to(address, until)
+        plain = self.socket_to(address, until)
         connection.limit(until)
         try:
             connection.connect(plain)
@@ -239,7 +223,6 @@ class Primary:
 
 
 def error_code(error: BaseException | None) -> int:
-    """Return the number of an error of PyMySQL, or 0."""
     code = error.args[0] if isinstance(error, pymysql.Error) and error.args else 0
     return code if isinstance(code, int) else 0
 

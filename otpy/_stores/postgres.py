@@ -40,7 +40,6 @@ def is_postgres_address(text: str) -> bool:
 
 
 def quoted(identifier: str) -> str:
-    """Quote an identifier, such as a schema's name, for use in SQL."""
     return '"{}"'.format(identifier.replace('"', '""'))
 
 

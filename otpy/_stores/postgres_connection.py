@@ -171,9 +171,7 @@ class Connection(psycopg.Connection[Row]):
             return results
         finally:
             status = self.pgconn.transaction_status
-            if status != IDLE and not (
-                may_stay_open and status == psycopg.pq.TransactionStatus.INTRANS
-            ):
+            if status != IDLE and not (may_stay_open and status == pq.TransactionStatus.INTRANS):
                 self.close()
 
     def _bound(self, sql: LiteralString, values: Mapping[str, Any], encoding: str) -> list[bytes]:

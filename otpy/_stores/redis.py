@@ -40,7 +40,6 @@ class RedisUrl:
 
 
 def is_redis_url(text: str) -> bool:
-    """Return whether a string has one of the schemes of Redis."""
     return re.match(SCHEME, trimmed(text)) is not None
 
 

@@ -62,7 +62,6 @@ class Connection:
         return answers
 
     def log_in(self, user: str, password: str, until: float) -> None:
-        """Authenticate, if there is a user or a password."""
         if user or password:
             self.ask(until, "AUTH", *([user] if user else []), password)
 

@@ -24,8 +24,6 @@ Host = tuple[str, int]  # a name, an address or the path of a socket, and a port
 
 
 class Name:
-    """A host name and its addresses."""
-
     def __init__(self, name: str) -> None:
         self.name = name
         self.is_literal = not _needs_resolver(name)
@@ -102,7 +100,6 @@ class Routes(dict[tuple[Host, ...], Route]):
 
 
 def route_to(hosts: Sequence[Host]) -> Route:
-    """Return the current node's route to these hosts."""
     routes, key = shared_state(Routes), tuple(hosts)
     return routes.get(key) or routes.setdefault(key, Route(key))
 

@@ -156,7 +156,6 @@ class Tls:
             self.context()
 
     def context(self) -> ssl.SSLContext:
-        """Return the settings, with the files as they are now."""
         if self.verification == "none" and not self.files.is_given:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # it takes long to load authorities
         else:

@@ -90,7 +90,8 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
     def _error(self, error: sqlite3.Error) -> StoreError:
         code = _code(error)
         if code in LOCKED:
-            holders = " or ".join(map(str, self._lock_holders()))
+            pids = lock_holders(self.path) | lock_holders(f"{self.path}-shm")  # only Linux tells
+            holders = " or ".join(map(str, sorted(pids - {os.getpid()})))
             who = f"the OS process {holders}" if holders else "another connection"
             return StoreError(
                 f"{self.path}: {error}: {who} does not end its transaction. {self.lock_advice}"
@@ -100,11 +101,6 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
         if code == sqlite3.SQLITE_CANTOPEN and folder and not os.path.exists(folder):
             return StoreRefused(f"{self.path}: {error}; create the folder {folder} first")
         return (StoreRefused if code in LASTING else StoreError)(f"{self.path}: {error}")
-
-    def _lock_holders(self) -> list[int]:
-        """Return the other programs that have locked the file, where Linux tells."""
-        found = lock_holders(self.path) | lock_holders(f"{self.path}-shm")
-        return sorted(found - {os.getpid()})
 
     def close(self) -> None:
         connection, self._connection = self._connection, None
@@ -130,10 +126,8 @@ class SqliteMemory(SqliteFile):
 
 
 def is_locked(error: BaseException | None) -> bool:
-    """Return whether an error says that another connection has the lock."""
     return isinstance(error, sqlite3.Error) and _code(error) in LOCKED
 
 
 def _code(error: sqlite3.Error) -> int:
-    """Return the primary result code of an error."""
     return getattr(error, "sqlite_errorcode", 0) & 0xFF

@@ -157,20 +157,11 @@ def running(
 
 
 class _Tree:
-    """The checked options of a tree, which ``running`` starts."""
-
-    def __init__(
-        self,
-        children: Children,
-        arg: Any = None,
-        *,
-        node: Node | str | Starter | None = None,
-        shutdown: Seconds = 10.0,
-        on_end: Callable[[Any], None] = end_server,
-        **flags: Unpack[Flags],
-    ) -> None:
-        shutdown = check_seconds("shutdown", shutdown)
-        check_function("on_end", on_end)
+    def __init__(self, children: Children, arg: Any, **flags: Any) -> None:
+        self.shutdown = check_seconds("shutdown", flags.pop("shutdown", 10.0))
+        self.on_end: Callable[[Any], None] = flags.pop("on_end", end_server)
+        check_function("on_end", self.on_end)
+        node: Node | str | Starter | None = flags.pop("node", None)
         starter: Starter | None = None
         if isinstance(node, str):
             node = worker_node(node)
@@ -185,14 +176,9 @@ class _Tree:
             raise BadArgument(
                 f"asgi: the option {shown(unknown[0])}; expected {', '.join(most)} or {last}"
             )
-        options = all_in_seconds(flags)
         self.node = node
         self.starter = starter
-        self.shutdown = shutdown
-        self.on_end = on_end
-        self._start: Callable[[Node], Awaitable[Pid]] = lambda running: supervisor.start_link(
-            children, arg, node=running, **options
-        )
+        self._start = partial(supervisor.start_link, children, arg, **all_in_seconds(flags))
 
     @asynccontextmanager
     async def running(self, host: WebHost) -> AsyncGenerator[Node]:
@@ -218,7 +204,7 @@ class _Tree:
         try:
             async with _process_of(node):
                 begun: asyncio.Future[Pid] = asyncio.get_running_loop().create_future()
-                begin = partial(self._start, node)
+                begin = partial(self._start, node=node)
                 keeper = asyncio.create_task(_keep(node, begin, begun, self.on_end, exit_))
                 try:
                     host.note_start(await begun)

@@ -64,7 +64,11 @@ def _chain(layer: object, name: str) -> list[object]:
 def _parts(layer: object) -> Iterator[Any]:
     """Yield the attributes of an object, and the values that a function has captured."""
     yield from list(getattr(layer, "__dict__", {}).values())
-    yield from _slots(layer)
+    for cls in type(layer).__mro__:
+        for slot in vars(cls).values() if "__slots__" in vars(cls) else ():
+            if isinstance(slot, MemberDescriptorType):
+                with suppress(AttributeError):  # the slot has no value yet
+                    yield slot.__get__(layer)
     if isinstance(layer, partial):
         yield from (layer.func, *layer.args, *layer.keywords.values())
     elif isinstance(layer, MethodType) and getattr(layer, "__name__", None) == "__call__":
@@ -73,11 +77,3 @@ def _parts(layer: object) -> Iterator[Any]:
         for cell in layer.__closure__ or ():
             with suppress(ValueError):  # the variable has no value yet
                 yield cell.cell_contents
-
-
-def _slots(layer: object) -> Iterator[Any]:
-    for cls in type(layer).__mro__:
-        for slot in vars(cls).values() if "__slots__" in vars(cls) else ():
-            if isinstance(slot, MemberDescriptorType):
-                with suppress(AttributeError):  # the slot has no value yet
-                    yield slot.__get__(layer)

@@ -32,8 +32,6 @@ POLL_INTERVAL = 0.05  # seconds between two checks whether the server has raised
 
 
 class ServerExit:
-    """Stops the server around one tree."""
-
     def __init__(self) -> None:
         self._waiting: asyncio.Task[None] | None = None
 

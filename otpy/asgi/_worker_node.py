@@ -70,12 +70,7 @@ def worker_node(
     if not is_node_name(f"{short}@{host}"):
         raise BadArgument(f"node={shown(name)}; expected a name such as 'web' or 'web@10.0.0.5'")
 
-    given = options | {
-        "port": port,
-        "discovery": discovery,
-        "cookie": cookie,
-        "directory": directory,
-    }
+    given = dict(options, port=port, discovery=discovery, cookie=cookie, directory=directory)
     # Check the options now, so that a mistake is reported while the server loads the application.
     joined_options(given)
     first = f"{short}@{host}"
@@ -86,10 +81,8 @@ def worker_node(
 
     def start(name: str, port: int = 0) -> Node:
         secret = cookie_of(os.environ) if cookie is None else cookie
-        chosen = all_in_seconds({"is_service": True, **options})
-        return start_with(
-            name, NodeOptions(port=port, discovery=strategies, cookie=secret, **chosen)
-        )
+        rest = all_in_seconds({"is_service": True, **options})
+        return start_with(name, NodeOptions(port=port, discovery=strategies, cookie=secret, **rest))
 
     def begin() -> Node:
         if (joined := joined_options(given)) is not None:

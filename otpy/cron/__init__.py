@@ -15,7 +15,7 @@ during a commit. In a coroutine, write ``await aio.cron.add(...)`` and so on.
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Unpack
+from typing import Any, Unpack, cast
 
 from otpy._runtime._current import check_may_wait, why_no_threads
 from otpy._runtime._default import borrowed_node
@@ -131,8 +131,7 @@ def remove(name: str, *, cron: Any = NAME, ledger: Any = None) -> bool:
     not answer.
     """
     check_may_wait("cron.remove")
-    found: bool = _ask(cron, ledger, "remove", name)
-    return found
+    return cast("bool", _ask(cron, ledger, "remove", name))
 
 
 def get(name: str, *, cron: Any = NAME, ledger: Any = None) -> EntryInfo | None:
@@ -141,8 +140,7 @@ def get(name: str, *, cron: Any = NAME, ledger: Any = None) -> EntryInfo | None:
     The entry may come from a crontab or from ``cron.add``.
     """
     check_may_wait("cron.get")
-    found: EntryInfo | None = _ask(cron, ledger, "get", name)
-    return found
+    return cast("EntryInfo | None", _ask(cron, ledger, "get", name))
 
 
 def find(
@@ -153,8 +151,7 @@ def find(
     You get up to ``most`` entries. For the next page, pass the last name as ``after``.
     """
     check_may_wait("cron.find")
-    found: list[EntryInfo] = _ask(cron, ledger, "find", match, after, most)
-    return found
+    return cast("list[EntryInfo]", _ask(cron, ledger, "find", match, after, most))
 
 
 def run_now(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
@@ -228,8 +225,7 @@ def backfill(
         given: object = at
         if not isinstance(given, datetime) or given.tzinfo is None:
             raise BadArgument(f"{what}={shown(at)}; expected a datetime with a time zone")
-    found: int = _ask(cron, ledger, "backfill", name, unfrozen(since), unfrozen(until))
-    return found
+    return cast("int", _ask(cron, ledger, "backfill", name, unfrozen(since), unfrozen(until)))
 
 
 def entries(*, cron: Any = NAME, ledger: Any = None) -> dict[str, str]:
@@ -238,15 +234,13 @@ def entries(*, cron: Any = NAME, ledger: Any = None) -> dict[str, str]:
     To list the entries that you have stored with ``cron.add``, use ``cron.find``.
     """
     check_may_wait("cron.entries")
-    found: dict[str, str] = _ask(cron, ledger, "entries")
-    return found
+    return cast("dict[str, str]", _ask(cron, ledger, "entries"))
 
 
 def next_runs(name: str, count: int = 1, *, cron: Any = NAME, ledger: Any = None) -> list[datetime]:
     """Return the next planned runs of an entry, in its time zone."""
     check_may_wait("cron.next_runs")
-    found: list[datetime] = _ask(cron, ledger, "next", name, count)
-    return found
+    return cast("list[datetime]", _ask(cron, ledger, "next", name, count))
 
 
 def last_run(name: str, *, cron: Any = NAME, ledger: Any = None) -> SlotRow | None:
@@ -267,15 +261,13 @@ def runs(
     You get the slots of the entry ``name``, or of all entries if you give no name.
     """
     check_may_wait("cron.runs")
-    found: list[SlotRow] = _ask(cron, ledger, "rows", name, most)
-    return found
+    return cast("list[SlotRow]", _ask(cron, ledger, "rows", name, most))
 
 
 def explain(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
     """Return a description of an entry's schedule in plain English."""
     check_may_wait("cron.explain")
-    found: str = _ask(cron, ledger, "explain", name)
-    return found
+    return cast("str", _ask(cron, ledger, "explain", name))
 
 
 __all__ = [

@@ -103,9 +103,7 @@ def encode(value: Any, path: str, depth: int = 0) -> Any:
 
 def _has_known_zone(value: datetime | time) -> bool:
     zone = value.tzinfo
-    return (
-        zone is None or isinstance(zone, timezone) or bool(isinstance(zone, ZoneInfo) and zone.key)
-    )
+    return bool(zone.key) if isinstance(zone, ZoneInfo) else isinstance(zone, timezone | None)
 
 
 def decode(data: Any) -> Any:

@@ -61,7 +61,6 @@ def is_manager(value: object, protocol: str = "__enter__") -> bool:
 
 
 def takes_slot(job: Callable[..., Any]) -> bool:
-    """Return whether a function wants the slot as its argument."""
     return _count_parameters(job) == 1
 
 

@@ -15,7 +15,6 @@ def slot_id(at: datetime) -> str:
 
 
 def full_id(name: str, slot: str, planned: bool) -> str:
-    """Return the id of a slot in the whole ledger."""
     return f"{name}{'@' if planned else '!'}{slot}"
 
 
@@ -56,8 +55,6 @@ class End:
 
 
 class Closed(NamedTuple):
-    """A slot that a transaction has ended without running it."""
-
     id: str
     name: str
     state: State

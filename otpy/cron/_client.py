@@ -29,15 +29,12 @@ IDLE = "idle"
 
 
 class Connection:
-    """A connection to a ledger, which is opened when it is needed."""
-
     def __init__(self, database: Database) -> None:
         self.ledger = Ledger(database)
         self.move = database.move
         self.is_open = False
 
     def enter(self) -> None:
-        """Connect, and create the tables if they are missing."""
         if self.move is not None:
             self.ledger.database = self.move.advance()
         if not self.is_open:
@@ -60,8 +57,6 @@ class Clients(dict[object, str]):
 
 
 class LedgerClient(GenServer[Requests]):
-    """Answers requests one after the other."""
-
     def init(self, arg: Database) -> Ok[Requests]:
         self.name = str(current().name)
         current().node.on_demand[self.name] = current().node.clock.now()
@@ -127,9 +122,7 @@ def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
 
 
 def _database(options: CronOptions) -> Database:
-    return ledger_of(
-        options, {} if options.get("ledger") is not None else read_entries(options).all
-    )
+    return ledger_of(options, {} if "ledger" in options else read_entries(options).all)
 
 
 def _key(options: CronOptions) -> object:

@@ -17,6 +17,7 @@ from otpy.terms.texts import shown
 if TYPE_CHECKING:
     from otpy.cron._move import Move
     from otpy.cron._redis_history import History
+    from otpy.cron._sqlite_lock import JobLock
     from otpy.election._fence.places import Place
 
 LOG = logger("otpy.cron")
@@ -73,6 +74,8 @@ class Database(ABC):
     is_full = False  # whether the latest transaction was refused for lack of room
     request_timeout = 5.0  # seconds for a request to a store that may be out of reach
     idle_limit = 15.0  # seconds for which a server keeps the transaction of a silent program
+    place: "Place | None" = None  # where the fence finds the slots once ``open`` has returned
+    job_lock: "JobLock | None" = None  # only for SQLite; a server ends a dead job's transaction
     move: "Move | None" = None  # if this is the default ledger, and in the cluster's database
 
     @abstractmethod
@@ -121,18 +124,15 @@ class Database(ABC):
     @property
     def locked_since(self) -> float | None:
         """The monotonic time since which a job's transaction keeps all others out, if it does."""
-        return None
+        return None if self.job_lock is None else self.job_lock.since
 
-    @property
-    def place(self) -> "Place | None":
-        """Where the fence finds the slots once ``open`` has returned, or None if it cannot."""
-        return None
+    def enforce_limit(self, is_abandoned: bool) -> None:
+        """Roll back a job's transaction, from another thread, if its job is dead."""
+        if is_abandoned and self.job_lock is not None:
+            self.job_lock.revoke()
 
     def need[T](self, fetch: Callable[["History"], T]) -> T | None:  # noqa: B027 - SQL sees all rows
         """Let this transaction see finished slots, or stored entries that are over, in Redis."""
-
-    def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
-        """Roll back a job's transaction, from another thread, if its job is dead."""
 
     def present_tables(self) -> set[str]:
         """Return the ledger's tables that exist now, if this database is one that has tables."""
@@ -198,7 +198,6 @@ def warn_of_risks(server: str, risks: Iterable[str]) -> None:
 
 
 def chunks[T](items: Sequence[T], size: int = MAX_VALUES) -> list[Sequence[T]]:
-    """Return the items in parts of at most ``size``."""
     return [items[at : at + size] for at in range(0, len(items), size)]
 
 
@@ -241,7 +240,6 @@ def select_each(made: Transaction, sql: str, rows: Sequence[Row]) -> list[Row]:
 
 
 def select_all(made: Transaction, sql: str, names: Sequence[str]) -> list[Row]:
-    """Return the rows of a query for a list of names."""
     return [
         row for part in chunks(names) for row in made.rows(sql.format(_places(len(part))), *part)
     ]

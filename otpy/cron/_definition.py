@@ -49,7 +49,6 @@ class Definition:
     added: int = 0
 
     def text(self) -> str:
-        """Return the definition as the ledger has it."""
         fields = {name: getattr(self, name) for name in self.__slots__}
         return json.dumps({"format": FORMAT, **fields}, separators=(",", ":"))
 

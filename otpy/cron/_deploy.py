@@ -16,12 +16,12 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
 
+from otpy._runtime._current import current
 from otpy._runtime.logger import logger
-from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
 from otpy._system.dates import datetime
 from otpy.cron._claims import Due
-from otpy.cron._database import instant, micros, update_all
+from otpy.cron._database import instant, micros
 from otpy.cron._entry import Planned, could_have_had
 from otpy.cron._ledger import EntryRow, Turn
 from otpy.cron._machines.deploy import is_same_job, renamed, renamed_beside
@@ -45,10 +45,8 @@ class Deployment:
     after a commit ``committed``.
     """
 
-    def __init__(
-        self, node: Node, name: str, holder: str, timetable: Timetable, jobs: Collection[str] = ()
-    ) -> None:
-        self.node = node
+    def __init__(self, name: str, holder: str, timetable: Timetable, jobs: Collection[str]) -> None:
+        self.node = current().node
         self.timetable = timetable
         planned = timetable.planned
         self.schedules = {name: one.entry.schedule for name, one in planned.items()}
@@ -61,14 +59,13 @@ class Deployment:
         self.identity: int | None = None  # the id of the ledger
         self.seen = 0  # the number of the last change of an entry that this process knows
         self._seen_stored = 0  # the same for stored entries
-        self.disagreement = Problem(node, LOG, "cron_schedules_differ", name)
+        self.disagreement = Problem(self.node, LOG, "cron_schedules_differ", name)
         self._overrides: Mapping[str, str] = {}
         self._start: int | None = None  # as committed
         self._warnings: list[str] = []  # for after the commit
         self._added: tuple[list[Due], int] | None = None  # slots, and the number of that change
 
     def forget(self) -> None:
-        """Drop the conclusions of a transaction that has failed."""
         self.roster.version, self.roster.start = -1, self._start
         self._warnings.clear()
         self._added = None
@@ -90,7 +87,6 @@ class Deployment:
         self._warnings.clear()
 
     def wanted(self, name: str) -> str:
-        """Return the schedule of an entry that is in force."""
         return self._overrides.get(name) or self.schedules[name]
 
     # Joining.
@@ -103,7 +99,7 @@ class Deployment:
             turn.set_number("format", FORMAT)
         self.roster.join(turn)
         self.roster.live(turn)
-        rows = turn.entries()
+        rows = turn.entries() if turn.number("change") else []
         if self.identity is None:
             self._check_new_names(turn, rows)
         elif was_reset or not self.stored.keys() <= {row.name for row in rows}:
@@ -133,11 +129,7 @@ class Deployment:
         )
         last, change = self.timetable.last, turn.count("change")
         behind = {row.name for row in rows if last.get(row.name, row.last) > row.last}
-        update_all(
-            turn.made,
-            "UPDATE otpy_cron_entry SET last = ?, change = ? WHERE name IN ({})",
-            [(micros(last[name]), change, name) for name in sorted(behind)],
-        )
+        turn.set_last_slots((micros(last[name]), change, name) for name in sorted(behind))
         return [replace(row, last=last[row.name]) if row.name in behind else row for row in rows]
 
     def _check_new_names(self, turn: Turn, rows: Sequence[EntryRow]) -> None:
@@ -179,7 +171,7 @@ class Deployment:
         elif renews or not self.has_booted or turn.number("nodes") != self.roster.version:
             self.has_joined = self.roster.live(turn)
         if self.has_joined:
-            if changed := turn.entries(self.seen):
+            if turn.number("change") > self.seen and (changed := turn.entries(self.seen)):
                 self._take(changed, instant(turn.now))
             self.seen, self._seen_stored = turn.number("change"), turn.number(COUNTER)
             if self.roster.overrides is not self._overrides:
@@ -255,11 +247,9 @@ class Deployment:
                 rows.append(self._new(name, schedule, now))
             elif row.given and _has_same_times(self.timetable.planned[name], row.given, schedule):
                 by_hand = row.schedule != row.given
-                last = self.timetable.last[name]
+                present = row.schedule if by_hand else schedule
                 rows.append(
-                    EntryRow(
-                        name, row.schedule if by_hand else schedule, last, row.paused, schedule
-                    )
+                    EntryRow(name, present, self.timetable.last[name], row.paused, schedule)
                 )
             else:
                 rows.append(EntryRow(name, schedule, now, row.paused, schedule))

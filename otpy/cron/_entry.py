@@ -61,8 +61,6 @@ Backoff = Seconds | Callable[[int], Seconds]
 
 
 class RunOptions(TypedDict, total=False):
-    """The options that say when and how the job of an entry runs."""
-
     zone: str
     days: Days
     promise: Promise
@@ -198,12 +196,10 @@ class Entry:
 
     @property
     def policy(self) -> Policy:
-        """The options for slots that were missed."""
         return Policy(self.catch_up, self.grace, self.max_lateness, self.max_runs)
 
     @property
     def terms(self) -> Terms:
-        """The options that decide about slots in the ledger."""
         latest = max(self.max_lateness, LEAST_GRACE) + self.jitter
         grace = self.grace + self.jitter if self.catch_up != "all" else None
         return Terms(self.promise, self.overlap, self.queue, self.max_attempts, latest, grace)
@@ -214,7 +210,6 @@ class Entry:
         return SEPARATOR.join((classic_spelling(self.expression), self.zone, self.days))
 
     def pause_after(self, attempt: int) -> float:
-        """Return the seconds between an attempt that failed and the next one."""
         return in_seconds(self.backoff(attempt) if callable(self.backoff) else self.backoff)
 
 
@@ -231,7 +226,6 @@ class Planned:
     arguments: tuple[Sequence[Any], Mapping[str, Any]] | None = None
 
     def next_after(self, after: datetime) -> datetime | None:
-        """Return the first slot later than ``after``, if there is one."""
         return None if self.expression is None else self.expression.next_after(after, self.zone)
 
     def slots_after(self, after: datetime) -> Iterator[datetime]:
@@ -244,9 +238,8 @@ class Planned:
         one, two = self.expression, other.expression
         if one is None or two is None:
             return one is two
-        return one.times == two.times and (
-            self.zone == other.zone or not isinstance(one, Expression)
-        )
+        is_same_zone = self.zone == other.zone or not isinstance(one, Expression)
+        return one.times == two.times and is_same_zone
 
     def at(self, schedule: str) -> "Planned":
         """Return the entry with another schedule. Raises ``BadArgument`` and ``BadExpression``."""
@@ -302,7 +295,8 @@ def read_jobs(jobs: object) -> dict[str, Entry]:
         if found.setdefault(name, entry) is not entry:
             raise BadArgument(f'two jobs have the name {name!r}; add {{"name": ...}}')
     # ``cron.add`` knows a function only by its own names.
-    own = [(name, one) for one in found.values() for name in _unique_names(one.job)]
+    unique = [one for one in found.values() if _has_unique_name(one.job)]
+    own = [(name, one) for one in unique for name in _names(one.job)]
     counts = Counter(name for name, _ in own)
     return {name: one for name, one in own if counts[name] == 1} | found
 
@@ -341,9 +335,8 @@ def _entry(one: Any) -> Entry:
     try:
         check_job(entry.job)
     except BadArgument as error:
-        raise BadArgument(
-            f"entry {shown(options.get('name') or entry.expression)}: {error}"
-        ) from None
+        name = options.get("name") or entry.expression
+        raise BadArgument(f"entry {shown(name)}: {error}") from None
     options["name"] = options.get("name") or job_name(entry.job)
     if isinstance(one, Entry):
         return replace(entry, **options)
@@ -360,9 +353,8 @@ def checked_options(given: Mapping[str, Any], known: Collection[str] = ()) -> di
     for option, value in given.items():
         if option not in known:
             near = get_close_matches(str(option), known, 1)
-            raise BadArgument(
-                f"unknown option {shown(option)}; expected {', '.join(near or known)}"
-            )
+            expected = ", ".join(near or known)
+            raise BadArgument(f"unknown option {shown(option)}; expected {expected}")
         is_good, expected = _CHECKS[option]
         found[option] = _plain(option, value)
         if not is_good(found[option]):
@@ -507,10 +499,6 @@ def _names(job: Any) -> list[str]:
     of_class = former_names(find(job.__module__, owner)) if owner else ()
     former = former_names(job) or [f"{name}.{method}" for name in of_class]
     return [*dict.fromkeys([f"{_module_name(job)}:{job.__qualname__}", *former])]
-
-
-def _unique_names(job: object) -> list[str]:
-    return _names(job) if _has_unique_name(job) else []
 
 
 def _module_name(job: Any) -> str:

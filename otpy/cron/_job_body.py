@@ -10,14 +10,17 @@ needs the other kind, a linked process of that kind runs it. So a kill reaches a
 import concurrent.futures
 import contextvars
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager, nullcontext
 from functools import partial
+from importlib import import_module
 from typing import Any
 
 from otpy import gen_server, process, task
 from otpy._behaviours.results import IGNORE
 from otpy._runtime._current import current, current_or_none
+from otpy._runtime.framework import JOINED
 from otpy._runtime.marks import expects_exit
 from otpy._runtime.spawning import launch
 from otpy.cron._callables import (
@@ -29,7 +32,6 @@ from otpy.cron._callables import (
     starts_process,
     takes_slot,
 )
-from otpy.cron._default_hook import closing_connections
 from otpy.cron.slot import Slot, without_transaction
 from otpy.task._process import COUNTS_FAILURES, Task
 from otpy.terms.awaitables import is_awaitable, is_unstarted
@@ -45,8 +47,6 @@ SUCCESSFUL_EXITS = (Crash("SystemExit", ""), Crash("SystemExit", "0"))
 
 
 class Runner:
-    """The job of one entry and the hook ``around``, prepared for calls."""
-
     def __init__(self, job: Any, around: Any) -> None:
         if _is_plain_task(job):  # in the job's own process, so that the hook is on its thread
             job = job.run
@@ -86,13 +86,13 @@ class Attempt:
 
     @expects_exit
     def __call__(self) -> Any:
-        """Run the job on this thread, or return the coroutine that runs it."""
         if self.runner.kind == "async":
             return self._run_async()
         with self._judged():
             manager = self.runner.manager(self.slot)
             if not is_manager(manager):
-                _elsewhere("async", partial(self._inside, manager, self._begin_on_thread))
+                on_thread = partial(_waiting, _elsewhere, "thread", self._run_plain)
+                _elsewhere("async", partial(self._inside, manager, on_thread))
                 return None
             with manager, self._job():
                 result = self._run_plain()
@@ -124,16 +124,13 @@ class Attempt:
     def _run_plain(self) -> Any:
         return _waited_for(self._begin())
 
-    def _begin_on_thread(self) -> Awaitable[Any]:
-        return _waiting(_elsewhere, "thread", self._run_plain)
-
     @contextmanager
     def _job(self) -> Generator[None]:
         """Surround the job's own code, so that the hook sees ``sys.exit(0)`` as a success."""
         try:
             yield
         except BaseException as error:
-            if not is_successful_exit(error):
+            if not (isinstance(error, SystemExit) and error.code in (None, 0)):
                 self._error = error
                 raise
 
@@ -153,9 +150,16 @@ class Attempt:
             self._error = None  # its traceback refers to this object
 
 
-def is_successful_exit(error: BaseException | None) -> bool:
-    """Return whether an exception is that of ``sys.exit()`` or ``sys.exit(0)``."""
-    return isinstance(error, SystemExit) and error.code in (None, 0)
+@contextmanager
+def closing_connections() -> Generator[None]:
+    """Close Django's connections of the job's thread, in a project that lacks otpy's app."""
+    has_own_thread = not current().node.simulated
+    try:
+        yield
+    finally:
+        may_have_some = has_own_thread and JOINED.framework is None and "django.db" in sys.modules
+        if may_have_some and import_module("django.conf").settings.configured:
+            import_module("django.db").connections.close_all()
 
 
 # What a job returns.

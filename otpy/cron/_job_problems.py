@@ -38,8 +38,6 @@ class _Failures:
 
 
 class JobProblems:
-    """The problems of the jobs of one ``Cron`` process."""
-
     def __init__(self, node: Node, names: Iterable[str]) -> None:
         self.unread = dict.fromkeys(names)  # entries whose failures the ledger is to be asked for
         self.node = node
@@ -50,7 +48,6 @@ class JobProblems:
         self.reviewed = EPOCH  # when the successes of other nodes were last read
 
     def problem(self, kind: str, subject: str) -> Problem:
-        """Return the problem of an entry or a queue."""
         return Problem(self.node, LOG, kind, subject)
 
     # Failures.
@@ -74,11 +71,10 @@ class JobProblems:
             )
 
     def recovered(self, name: str, how: str = "has succeeded again") -> None:
-        """Forget the failures of an entry."""
         if self.failures.pop(name, None) is not None:
             self.problem(FAILING, name).clear(f"{self.node.name}: the job {name} {how}")
 
-    def review(self, turn: Turn, paused: Container[str], over: Container[str] = ()) -> None:
+    def review(self, turn: Turn, paused: Container[str], over: Container[str]) -> None:
         """Take up the failures and successes in the ledger.
 
         Forget the entries that are ``paused``, and the stored ones that are ``over``.
@@ -86,9 +82,8 @@ class JobProblems:
         names = [*islice(reversed(self.unread), MAX_LOOKUPS)]
         if not self.failures:
             self.reviewed = instant(turn.now)
-        for row in turn.failing(
-            [name for name in names if name not in paused and name not in over]
-        ):
+        active = [name for name in names if name not in paused and name not in over]
+        for row in turn.failing(active):
             count = max(2, row.attempt - (row.state == "claimed"))
             known = self.failures.get(row.name)
             if known is None:
@@ -131,7 +126,6 @@ class JobProblems:
                 self.single_runs_recovered(job)
 
     def single_runs_recovered(self, job: str) -> None:
-        """Forget the failures of a job's single runs."""
         if self.single_runs.pop(job, None) is not None:
             text = f"{self.node.name}: the single runs of the job {job} no longer fail"
             self.problem(SINGLE_RUNS_FAILING, job).clear(text)
@@ -139,13 +133,11 @@ class JobProblems:
     # Jobs that do not end.
 
     def hangs(self, claim: Claim, cause: str) -> None:
-        """Report a job that is in the way of later runs."""
         text = f"{self.node.name}: {claim.id} {cause}"
         self.hanging.setdefault(claim.name, {})[claim] = text
         self.problem(HANGING, claim.name).report(text)
 
     def hangs_no_more(self, claim: Claim) -> None:
-        """Withdraw the report of a job, if there is one."""
         others = self.hanging.get(claim.name)
         if others is None or others.pop(claim, None) is None:
             return
@@ -173,7 +165,6 @@ class JobProblems:
         self.full.update(oldest)
 
     def queues_move(self, limits: Iterable[Limit]) -> None:
-        """Withdraw the reports of queues and functions, if there are any."""
         for limit in self.full.intersection(limits):
             self.full.remove(limit)
             name = _name_of(limit)

@@ -8,7 +8,8 @@ The ledger cannot know all such code: a claim may have been lost, or belong to a
 process. So a slot that this node claims is also *held* while code of its entry runs here.
 """
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -20,7 +21,6 @@ from otpy._behaviours.isolation import TimeLimit
 from otpy._runtime._current import current
 from otpy._runtime._ending.deadline import WORK
 from otpy._runtime.logger import logger
-from otpy._runtime.node import Node
 from otpy._runtime.process_state import Process
 from otpy._runtime.spawning import launch
 from otpy.cron._arguments import with_arguments
@@ -32,12 +32,13 @@ from otpy.cron._isolated_jobs import isolated_runner
 from otpy.cron._job_body import Attempt, Runner
 from otpy.cron._job_code import CODE_ENDED, CodeOfCron, CodeOfNode, JobCode
 from otpy.cron._job_problems import JobProblems
-from otpy.cron._ledger import Ledger, Turn
+from otpy.cron._ledger import Turn
 from otpy.cron._limits import Limits
 from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR, Limit
 from otpy.cron._options import CronOptions
 from otpy.cron._stored_entries import StoredEntries
+from otpy.cron._timetable import Timetable
 from otpy.cron.slot import Effect, Slot, SlotTransaction
 from otpy.terms.errors import ReceiveTimeout, StartError
 from otpy.terms.messages import Down
@@ -49,6 +50,7 @@ from otpy.terms.values import is_seconds, is_tuple
 
 LOG = logger("otpy.cron")
 STOPPED = "its node stopped"
+RUNS_ON = "%s: cron stops, but the code of %s runs on. %s, another node may run the job beside it"
 TIME_LIMIT, CHECK = "time_limit", "check_job"  # the messages of a job's timers
 BEGAN = "job_began"  # an isolated job has its imports, so its timeout runs from now on
 WAITING_OVERLAPS = ("skip", "queue")  # with these, a job keeps later slots from running
@@ -95,7 +97,6 @@ class Running:
     term: ClaimTerm | None = None  # None unless the ledger's database fences the job
 
     def attach(self, proc: Process) -> None:
-        """Take on the process of the job, before it runs."""
         self.code.add_process(proc)
         if self.term is not None:
             self.term.cover(proc)
@@ -108,29 +109,23 @@ class Running:
 
 
 class Jobs:
-    """The jobs of one ``Cron`` process. Their ends go to ``record``, for the ledger.
-
-    ``planned`` is the crontab. The scheduler keeps it and ``paused`` up to date.
-    """
+    """The jobs of one ``Cron`` process. Their ends go to ``record``, for the ledger."""
 
     def __init__(
         self,
-        node: Node,
         options: CronOptions,
-        planned: Mapping[str, Planned],
-        paused: Container[str],
+        timetable: Timetable,
         stored: StoredEntries,
-        ledger: Ledger,
         limits: Limits,
         record: Callable[[End], None],
     ) -> None:
-        self.node = node
         self.me = current()
-        self.planned = planned
-        self.paused = paused
+        self.node = self.me.node
+        self.planned = timetable.planned
+        self.paused = timetable.paused
         self.stored = stored
         self.is_reviewed = False
-        self.ledger = ledger
+        self.ledger = stored.ledger
         self.record = record
         self.around = options.get("around")
         self.waits_for_killed = options.get("wait_for_killed", True)
@@ -139,12 +134,11 @@ class Jobs:
         self.running: dict[Claim, Running] = {}
         self.monitors: dict[Ref, Running] = {}
         self.held: dict[str, list[Running]] = {}  # by entry
-        self.code = node.own(CodeOfNode).setdefault(options.get("name"), CodeOfCron())
+        self.code = self.node.own(CodeOfNode).setdefault(options.get("name"), CodeOfCron())
         self.code.remove_ended()
-        self.problems = JobProblems(node, planned)
+        self.problems = JobProblems(self.node, self.planned)
 
     def claims(self) -> list[Claim]:
-        """Return the claims that this node must keep."""
         return [claim for claim, job in self.running.items() if not job.is_recorded]
 
     def has_ended(self, claim: Claim) -> bool:
@@ -154,13 +148,11 @@ class Jobs:
 
     @staticmethod
     def concerns(message: object) -> bool:
-        """Return whether a message to the ``Cron`` process is for ``handle``."""
         if is_tuple(message) and len(message) == 2 and isinstance(message[1], Claim):
             return is_word(message[0], TIME_LIMIT, CHECK, CODE_ENDED, BEGAN)
         return isinstance(message, Down)
 
     def handle(self, message: Any) -> None:
-        """Handle a message to the ``Cron`` process, if it concerns a job."""
         if not self.concerns(message):
             return
         if isinstance(message, Down):
@@ -181,7 +173,6 @@ class Jobs:
             self.release(job)
 
     def timer(self, what: str, job: Running, seconds: float) -> Ref:
-        """Have a message about a job after some seconds."""
         return process.send_after(self.me.pid, (what, job.claim), seconds)
 
     # The start.
@@ -255,17 +246,14 @@ class Jobs:
             self.check_in(job, HANG_TIME)
 
     def is_isolated(self, job: Running) -> bool:
-        """Return whether a job runs in an OS process of its own."""
         return job.planned.entry.isolated and not self.node.simulated
 
     def limit_time(self, job: Running) -> None:
-        """Start the timer for the ``timeout`` of a job's entry, if it has one."""
         timeout = job.planned.entry.timeout
         if timeout is not None and job.outcome is None:
             job.limit_timer = self.timer(TIME_LIMIT, job, timeout)
 
     def runner(self, job: Running, slot: Slot) -> Runner:
-        """Return the job of an entry, prepared for a call."""
         entry, arguments = job.planned.entry, job.planned.arguments
         function = entry.job if arguments is None else with_arguments(entry.job, *arguments, slot)
         if self.is_isolated(job):
@@ -282,7 +270,6 @@ class Jobs:
     # The end.
 
     def stop(self, claim: Claim, reason: str) -> None:
-        """Kill a job that must not go on."""
         job = self.running.get(claim)
         if job is None or job.stopped is not None or job.outcome is not None:
             return
@@ -294,7 +281,6 @@ class Jobs:
             process.exit(job.pid, KILL)
 
     def too_long(self, job: Running) -> None:
-        """Kill a job whose time is over."""
         if job.pid is not None and job.stopped is None and job.outcome is None:
             job.is_late = True
             process.exit(job.pid, KILL)
@@ -372,7 +358,6 @@ class Jobs:
         return Outcome("interrupted", text, pause)
 
     def pause_after(self, job: Running) -> float:
-        """Return the seconds until the next attempt of a job."""
         try:
             seconds: object = job.planned.entry.pause_after(job.claim.attempt)
         except Exception:
@@ -381,7 +366,6 @@ class Jobs:
         return min(seconds, YEAR) if is_seconds(seconds) else FALLBACK_BACKOFF
 
     def record_outcome(self, job: Running, outcome: Outcome) -> None:
-        """Hand the outcome of a job to the ledger, once."""
         if job.is_recorded:
             return
         job.is_recorded = True
@@ -411,11 +395,8 @@ class Jobs:
         self.start_held(name)
 
     def wait(self, seconds: float) -> None:
-        """Handle the next message about a job, if one comes in time."""
-        try:
+        with suppress(ReceiveTimeout):
             self.handle(process.receive(where=self.concerns, timeout=seconds))
-        except ReceiveTimeout:
-            pass
 
     def give_up(self) -> None:
         """Kill the remaining jobs because ``Cron`` stops, and hand on those that may run again.
@@ -451,13 +432,7 @@ class Jobs:
             if deadline.applies_to(self.me.pid) and not has_successor:
                 self.record_outcome(job, job.outcome)
                 when = "Until this program has ended"
-            LOG.warning(
-                "%s: cron stops, but the code of %s runs on. %s, another node may run the job "
-                "beside it",
-                self.node.name,
-                claim.id,
-                when,
-            )
+            LOG.warning(RUNS_ON, self.node.name, claim.id, when)
 
     # Jobs that hold up others.
 
@@ -511,9 +486,8 @@ class Jobs:
         if not self.is_reviewed:
             problems.unread.update(dict.fromkeys(self.stored.failed_lately(turn)))
             self.is_reviewed = True
-        problems.review(
-            turn, self.paused, self.stored.without_further_runs(turn, problems.failures)
-        )
+        over = self.stored.without_further_runs(turn, problems.failures)
+        problems.review(turn, self.paused, over)
         problems.review_single_runs(turn, self.stored.jobs_of)
 
     def review_limits(self) -> None:

@@ -23,7 +23,7 @@ Two rules hold for every database:
 """
 
 import threading
-from collections.abc import Collection, Generator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn
@@ -66,6 +66,7 @@ SLOTS = (
     "SELECT name, slot, at, state, attempt, holder, until, started, finished, reason "
     "FROM otpy_cron_slot"
 )
+FINISH = "UPDATE otpy_cron_slot SET state = ?, finished = ?, until = ?, reason = ?"
 OPEN_SLOTS_SHOWN = 3  # open slots of an entry
 # The row of an attempt of this node, also if another node has wrongly taken this one for dead.
 STILL_MINE = (
@@ -90,7 +91,6 @@ class EntryRow:
 
     @classmethod
     def of(cls, row: Row) -> "EntryRow":
-        """Return the entry for a row with the columns of ``ENTRIES``."""
         name, schedule, last, paused, given = row
         return cls(name, schedule, instant(last), bool(paused), given)
 
@@ -133,8 +133,6 @@ class NeedsLock(Exception):
 
 
 class ReadOnly(Transaction):
-    """A transaction that raises ``NeedsLock`` in place of each change."""
-
     def __init__(self, made: Transaction) -> None:
         self._made = made
 
@@ -146,8 +144,6 @@ class ReadOnly(Transaction):
 
 
 class Ledger:
-    """The ledger, as one node uses it."""
-
     def __init__(self, database: Database, holder: str = "", claim_time: float = 0.0) -> None:
         self.database = database
         self.holder = holder
@@ -170,7 +166,6 @@ class Ledger:
 
     @contextmanager
     def turn(self) -> Generator["Turn"]:
-        """Begin a transaction."""
         turn = None
         try:
             with ExitStack() as held, self.database.turn() as made:
@@ -300,7 +295,6 @@ class Ledger:
         return bool(self._unsure_claims or self._unsure_closed)
 
     def rows(self, name: str | None = None, most: int = 100) -> list[SlotRow]:
-        """Return the latest rows, of one entry or of all."""
         with self.database.reading() as made:
             return Turn(self, made).slots(name, most)
 
@@ -340,7 +334,6 @@ class Turn:
         return self.now + span(self.ledger.claim_time)
 
     def number(self, name: str) -> int:
-        """Return one of the ``COUNTERS``, or 0 if the ledger does not have it."""
         return self._numbers.get(name, 0)
 
     def set_number(self, name: str, value: int) -> None:
@@ -353,7 +346,6 @@ class Turn:
         self._numbers[name] = value
 
     def count(self, name: str) -> int:
-        """Add one to a counter, and return it."""
         self.set_number(name, self.number(name) + 1)
         return self.number(name)
 
@@ -361,13 +353,7 @@ class Turn:
 
     def entries(self, after: int = 0) -> list[EntryRow]:
         """Return the entries that have changed after the change with that number."""
-        if self.number("change") <= after:
-            return []
         return [*map(EntryRow.of, self.made.rows(f"{ENTRIES} WHERE change > ?", after))]
-
-    def all_entries(self) -> list[EntryRow]:
-        """Return the entries of all crontabs, also in a transaction that only reads."""
-        return [*map(EntryRow.of, self.made.rows(f"{ENTRIES} WHERE change > 0"))]
 
     def named_entries(self, names: Sequence[str]) -> dict[str, EntryRow]:
         """Return those of these entries that a crontab has given to the ledger."""
@@ -401,7 +387,6 @@ class Turn:
         )
 
     def reschedule(self, name: str, schedule: str) -> None:
-        """Change the schedule of an entry on all nodes, from now on."""
         self.made.write(
             "UPDATE otpy_cron_entry SET schedule = ?, last = ?, change = ? "
             "WHERE name = ? AND schedule <> ?",
@@ -419,11 +404,12 @@ class Turn:
         self.add_slots(due)
         change = self.count("change")
         last = {one.name: micros(one.at) for one in due if one.at is not None}
-        update_all(
-            self.made,
-            "UPDATE otpy_cron_entry SET last = ?, change = ? WHERE name IN ({})",
-            [(at, change, name) for name, at in last.items()],
-        )
+        self.set_last_slots((at, change, name) for name, at in last.items())
+
+    def set_last_slots(self, rows: Iterable[tuple[int, int, str]]) -> None:
+        """Store the columns ``last`` and ``change`` of entries. Each row ends with a name."""
+        sql = "UPDATE otpy_cron_entry SET last = ?, change = ? WHERE name IN ({})"
+        update_all(self.made, sql, rows)
 
     def add_slots(self, due: Sequence[Due]) -> None:
         """Record slots, unless the ledger has them."""
@@ -489,34 +475,23 @@ class Turn:
 
     def finish(self, end: End) -> bool:
         """Record the end of an attempt; return False if this node does not have the slot."""
-        claim = end.claim
-        return bool(
-            self.made.change(
-                "UPDATE otpy_cron_slot SET state = ?, finished = ?, until = ?, reason = ? "
-                "WHERE state = 'claimed' AND holder = ? AND attempt = ? AND slot = ? AND name = ?",
-                *self._ending(end),
-                claim.name,
-            )
-        )
+        mine = "state = 'claimed' AND holder = ? AND attempt = ? AND slot = ? AND name = ?"
+        return bool(self.made.change(f"{FINISH} WHERE {mine}", *self._ending(end)))
 
     def finish_all(self, ends: Sequence[End]) -> None:
         """Record the ends of attempts. They replace the verdict that this node has died."""
         if not ends:
             return
         self.need(lambda past: past.slots((end.claim.name, end.claim.slot) for end in ends))
-        update_all(
-            self.made,
-            "UPDATE otpy_cron_slot SET state = ?, finished = ?, until = ?, reason = ? "
-            f"WHERE {STILL_MINE}",
-            [(*self._ending(end), end.claim.name) for end in ends],
-        )
+        update_all(self.made, f"{FINISH} WHERE {STILL_MINE}", map(self._ending, ends))
         self._ended += ends
 
     def _ending(self, end: End) -> tuple[Any, ...]:
         finished = None if end.state == "waiting" else self.now
         until = None if end.until is None else micros(end.until)
         claim, reason = end.claim, end.reason and self.made.storable(end.reason)
-        return end.state, finished, until, reason, self.ledger.holder, claim.attempt, claim.slot
+        mine = self.ledger.holder, claim.attempt, claim.slot, claim.name
+        return end.state, finished, until, reason, *mine
 
     def is_done(self, claim: Claim) -> bool:
         """Return whether an attempt has committed its end, after waiting for a commit under way."""
@@ -563,7 +538,7 @@ class Turn:
         *,
         polls: bool = True,
         step: int = MAX_STEP,
-        load: Load | None = None,
+        load: Load = lambda turn, names, again: None,
     ) -> Verdicts:
         """Decide about open slots of the entries in ``terms``, and claim those that run here.
 
@@ -583,7 +558,6 @@ class Turn:
         return verdicts
 
     def slots(self, name: str | None = None, most: int = 100) -> list[SlotRow]:
-        """Return the latest rows, of one entry or of all."""
         self.need(lambda past: past.started(name, most))
         of, values = ("WHERE name = ?", [name]) if name is not None else ("", [])
         return self._slots(f"{of} ORDER BY {LATEST_FIRST} LIMIT ?", *values, most)
@@ -600,12 +574,9 @@ class Turn:
             found.setdefault(row.name, []).append(row)
         return found
 
-    def names_in(self, state: State, most: int) -> list[str]:
-        """Return the entries of up to ``most`` open slots that are in a state."""
-        rows = self.made.rows(
-            "SELECT name FROM otpy_cron_slot WHERE state = ? LIMIT ?", state, most
-        )
-        return [*dict.fromkeys(name for (name,) in rows)]
+    def running_entries(self, most: int) -> list[str]:
+        sql = "SELECT name FROM otpy_cron_slot WHERE state = 'claimed' LIMIT ?"
+        return [*dict.fromkeys(name for (name,) in self.made.rows(sql, most))]
 
     def done_since(self, since: datetime) -> list[str]:
         """Return the entries of the last slots that have succeeded after ``since``."""
@@ -619,13 +590,9 @@ class Turn:
         return [*dict.fromkeys(name for name, state in rows if state == "done")]
 
     def failed_lately(self) -> list[str]:
-        """Return the entries of the slots that have failed last."""
         self.need(lambda past: past.failed(MAX_STEP))
-        rows = self.made.rows(
-            "SELECT name FROM otpy_cron_slot WHERE state = 'failed' ORDER BY finished DESC LIMIT ?",
-            MAX_STEP,
-        )
-        return [*dict.fromkeys(name for (name,) in rows)]
+        sql = "SELECT name FROM otpy_cron_slot WHERE state = 'failed' ORDER BY finished DESC"
+        return [*dict.fromkeys(name for (name,) in self.made.rows(f"{sql} LIMIT ?", MAX_STEP))]
 
     def successes(self, since: datetime) -> dict[str, datetime]:
         """Return when each entry has last succeeded, of those that have after ``since``."""
@@ -717,10 +684,9 @@ class Turn:
             most,
         )
 
-    # The nodes; ``roster.py`` writes their rows.
+    # The nodes; ``_roster.py`` writes their rows.
 
     def nodes(self) -> list[str]:
-        """Return the nodes that live."""
         return sorted(holder.partition("/")[0] for holder in self.living_holders())
 
     def living_holders(self) -> set[str]:
@@ -730,18 +696,10 @@ class Turn:
 
 
 def _slot_row(row: Row) -> SlotRow:
-    return SlotRow(
-        name=row[0],
-        slot=row[1],
-        at=_time(row[2]),
-        state="waiting" if row[3] == "new" else row[3],
-        attempt=row[4],
-        holder=row[5],
-        claimed_until=_time(row[6]),
-        started=_time(row[7]),
-        finished=_time(row[8]),
-        reason=row[9],
-    )
+    name, slot, at, state, attempt, holder, until, started, finished, reason = row
+    state = "waiting" if state == "new" else state
+    times = _time(until), _time(started), _time(finished)
+    return SlotRow(name, slot, _time(at), state, attempt, holder, *times, reason)
 
 
 def _recency(row: SlotRow) -> tuple[bool, datetime, str]:

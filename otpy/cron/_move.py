@@ -30,9 +30,8 @@ from otpy.cron._database import Database, LedgerMoved, Transaction, insert_all, 
 from otpy.cron._default_ledger import DefaultDatabase
 from otpy.cron._definition import Definition
 from otpy.cron._ledger import EntryRow, Ledger, Turn
-from otpy.cron._migrations import ADDED_TABLES, DEFINITIONS
 from otpy.cron._stored import COUNTER, StoredRow, StoredTable
-from otpy.cron._tables import MOVED, SECONDS, TABLES, Row
+from otpy.cron._tables import ADDED_TABLES, DEFINITIONS, MOVED, SECONDS, TABLES, Row
 from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")
@@ -127,7 +126,6 @@ class Move:
         return number
 
     def _copy_step(self, file: DefaultDatabase, number: int) -> None:
-        """Copy the next rows of the first part that is incomplete."""
         part = self._parts[0]
         columns, rest, most, merge = PARTS[part]
         name = f"{MOVE} {number} {part}"

@@ -25,9 +25,16 @@ from otpy.cron._database import (
     span,
     warn_of_risks,
 )
-from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron._mysql_dialect import tables, translated
-from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
+from otpy.cron._tables import (
+    ADDED_TABLES,
+    MIGRATIONS,
+    NOT_MIGRATED,
+    SCHEMA,
+    STATE_FORMAT,
+    TABLES,
+    Row,
+)
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import INFINITE
 
@@ -166,7 +173,7 @@ class MySQLDatabase(Database):
             raise StoreRefused(NOT_MIGRATED.format(";\n".join(self.migration_scripts()[1:])))
         if not self._is_checked:
             risks = self._primary.risks(clocks.monotonic() + self.request_timeout)
-            warn_of_risks(self._primary.dialer.where, risks)
+            warn_of_risks(self._primary.where, risks)
             self._is_checked = True
 
     def _migrate(self, table: str, statement: str) -> bool:
@@ -257,7 +264,7 @@ class MySQLDatabase(Database):
         import pymysql
 
         primary = primary_of(self.url, for_jobs=True)
-        connection = primary.dialer.connected(clocks.monotonic() + self.request_timeout)
+        connection = primary.connected(clocks.monotonic() + self.request_timeout)
         made = JobTransaction(connection, self.request_timeout, self.idle_limit)
         self.is_lost = False
         try:
@@ -273,7 +280,7 @@ class MySQLDatabase(Database):
                 raise
         finally:
             made.end_heartbeat()
-            primary.dialer.close()  # the server rolls back what is not committed
+            primary.close()  # the server rolls back what is not committed
 
     @property
     def may_conflict(self) -> bool:
@@ -284,10 +291,12 @@ class MySQLDatabase(Database):
 
     def _connected(self) -> "Connection":
         """Return a connection to a server that takes writes, and compare the clocks."""
-        dialer = self._primary.dialer
-        if dialer.connection is None or clocks.monotonic() > self._checked_at + CHECK_INTERVAL:
+        if (
+            self._primary.connection is None
+            or clocks.monotonic() > self._checked_at + CHECK_INTERVAL
+        ):
             self._ask_with_time()
-        return dialer.connected(clocks.monotonic() + self.request_timeout)
+        return self._primary.connected(clocks.monotonic() + self.request_timeout)
 
     def _ask_with_time(self, *queries: str) -> list[list[Row]]:
         """Return the rows of each query, and compare the clocks in the same round trip."""
@@ -308,7 +317,7 @@ class MySQLDatabase(Database):
         return other
 
     def close(self) -> None:
-        self._primary.dialer.close()
+        self._primary.close()
 
 
 def _use_every_right(made: Transaction, table: str) -> None:

@@ -20,7 +20,6 @@ TOKEN = r"'[^']*'|excluded\.(?P<new>\w+)|(?P<identifier>\b[a-z]\w*)|(?P<place>\?
 
 
 def translated(sql: str) -> str:
-    """Return a statement for PyMySQL, with ``%s`` for each ``?``."""
     sql = re.sub(UPSERT, _upsert, sql)
     # MySQL takes a subquery with a limit, or on the table that it changes, only as a derived table.
     sql = re.sub(

@@ -83,7 +83,7 @@ class Settlement:
         """Decide, and claim the slots that run here. ``claims`` are those that run here already."""
         rows = [_Row(*row) for row in self.made.rows(f"{SLOTS} WHERE state IN ('new', 'claimed')")]
         rows = self._check_claims(claims, rows)
-        self.survey.load(self.turn, (row.key for row in rows))
+        self.survey.load(self.turn, (row.key for row in rows), False)
         rows = self._relevant(rows)
         statuses = self._judge([row for row in rows if row.state == "claimed"], claims)
         running = {name for (name, _), status in statuses.items() if status != "lapsed"}
@@ -92,7 +92,7 @@ class Settlement:
         self.backlog.next_ready(self.now)
         first = islice(self.backlog.first(self.room, running), self.step)
         names = [*dict.fromkeys([*new, *lapsed, *first, *filter(self.terms.__contains__, ended)])]
-        self.survey.load(self.turn, names, again=True)
+        self.survey.load(self.turn, names, True)
         names = [name for name in names if name in self.terms]
         rows = self._relevant(rows) + self._waiting(names, new)
         rows.sort(key=lambda row: (self._rank(row, new), row.at or 0, row.slot))

@@ -17,8 +17,6 @@ from otpy.terms.values import Seconds, all_in_seconds, is_mapping, is_seconds, i
 
 
 class CronOptions(TypedDict, total=False):
-    """The options of ``Cron``."""
-
     crontab: Any
     jobs: Any
     ledger: Any
@@ -48,7 +46,6 @@ class Entries(NamedTuple):
 
     @property
     def all(self) -> dict[str, Planned]:
-        """The crontab, followed by an entry for each declared job."""
         jobs = {f"@{name}": Planned(entry, None, UTC) for name, entry in self.jobs.items()}
         return self.crontab | jobs
 

@@ -54,7 +54,6 @@ class EntryInfo:
 
 
 def of_crontab(turn: Turn, crontab: Mapping[str, Planned]) -> list[EntryInfo]:
-    """Describe entries of a crontab."""
     rows, runs = turn.named_entries([*crontab]), turn.latest_slots([*crontab], SHOWN_RUNS)
     now = instant(turn.now)
     return [
@@ -72,9 +71,8 @@ def of_stored(turn: Turn, rows: Sequence[StoredRow], jobs: Collection[str]) -> l
         try:
             planned = Definition.read(row.text).planned(row.name)
         except ValueError:
-            found.append(
-                EntryInfo(row.name, "", "UTC", row.paused, "unreadable", None, runs, row.job)
-            )
+            info = EntryInfo(row.name, "", "UTC", row.paused, "unreadable", None, runs, row.job)
+            found.append(info)
             continue
         info = described(planned, row, runs, instant(turn.now))
         needs_job = row.is_active or any(run.state == "waiting" for run in runs)
@@ -87,7 +85,6 @@ def of_stored(turn: Turn, rows: Sequence[StoredRow], jobs: Collection[str]) -> l
 def described(
     planned: Planned, row: EntryRow | StoredRow | None, runs: Sequence[SlotRow], now: datetime
 ) -> EntryInfo:
-    """Describe an entry by its row in the ledger, if it has one."""
     entry, paused = planned.entry, row is not None and row.paused
     following = None if paused else planned.next_after(now if row is None else min(row.last, now))
     due = following and time_of(planned, following)

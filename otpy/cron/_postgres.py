@@ -33,9 +33,17 @@ from otpy.cron._database import (
     check_format,
     read_number,
 )
-from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
-from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, WAITING_INDEX, Row
-from otpy.election._fence.places import Place, find_place
+from otpy.cron._tables import (
+    ADDED_TABLES,
+    MIGRATIONS,
+    NOT_MIGRATED,
+    SCHEMA,
+    STATE_FORMAT,
+    TABLES,
+    WAITING_INDEX,
+    Row,
+)
+from otpy.election._fence.places import find_place
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
@@ -149,7 +157,6 @@ class PostgresTransaction(Transaction):
             return False
 
     def limit(self, **seconds: float) -> None:
-        """Set time limits of the server for this transaction."""
         for name, limit in seconds.items():
             self.write(_set_limit(name, limit))
 
@@ -171,7 +178,6 @@ class PostgresDatabase(Database):
         self._checked_at = -INFINITE  # when the connection last told the time
         self._is_checked = False  # whether the checks that are needed only once have passed
         self._heartbeat: _Heartbeat | None = None
-        self._place: Place | None = None
         self._found_schema: str | None = None  # the schema to which the search path has led
 
     def in_schema(self, schema: object) -> "PostgresDatabase":
@@ -189,7 +195,6 @@ class PostgresDatabase(Database):
         return self.in_schema(schema) if name else self
 
     def qualified(self, sql: str) -> str:
-        """Return a statement with the schema before each table."""
         if self.schema is None:
             return sql
         return TABLE.sub(lambda found: f"{self._quoted_schema}.{found[0]}", sql)
@@ -214,7 +219,7 @@ class PostgresDatabase(Database):
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
         schema = self._found_schema or ""
-        self._place = find_place(lambda sql: self.read(sql)[0], self.url, schema, "otpy_cron_slot")
+        self.place = find_place(lambda sql: self.read(sql)[0], self.url, schema, "otpy_cron_slot")
         if not has_index:
             self._add_index()
         if not all(map(self._migrate, missing)):
@@ -222,10 +227,6 @@ class PostgresDatabase(Database):
         if not self._is_checked:
             close_tables(self._ask_in_schema, *TABLES, *ADDED_TABLES)
         self._is_checked = True
-
-    @property
-    def place(self) -> Place | None:
-        return self._place
 
     def _migrate(self, table: str) -> bool:
         if self._run_migration(table, SCRIPTS[table]):
@@ -295,7 +296,6 @@ class PostgresDatabase(Database):
             LOG.info("cron has created its tables in PostgreSQL")
 
     def _ask_in_turn(self, sql: str) -> list[Row]:
-        """Run statements in the ledger's schema and with its lock, and return the last rows."""
         return self._ask_in_schema(f"{TAKE_LOCK}; {sql}")
 
     def _ask_in_schema(self, sql: str) -> list[Row]:
@@ -508,7 +508,6 @@ class _Heartbeat:
             self._suspensions.pop()
 
     def _is_free(self) -> bool:
-        """Return whether the transaction can take a statement now."""
         from psycopg.pq import PipelineStatus, TransactionStatus
 
         info, idle = self.connection.info, (TransactionStatus.INTRANS, TransactionStatus.INERROR)

@@ -1,7 +1,7 @@
 """The removal of old rows, in transactions of its own between which jobs go on."""
 
+from otpy._runtime._current import current
 from otpy._runtime.logger import logger
-from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
 from otpy.cron._database import Database
 from otpy.cron._ledger import MAX_STEP, Ledger
@@ -22,21 +22,12 @@ MAX_ROWS = 10_000  # rows of one step
 
 
 class Pruning:
-    """The progress of one node."""
-
-    def __init__(
-        self,
-        node: Node,
-        name: str,
-        database: Database,
-        keep: float,
-        roster: Roster,
-    ) -> None:
-        self.node = node
+    def __init__(self, name: str, database: Database, keep: float, roster: Roster) -> None:
+        self.node = current().node
         self.ledger = Ledger(database)  # a failure here says nothing about other nodes
         self.keep = keep
         self.roster = roster
-        self.problem = Problem(node, LOG, "cron_pruning", name)
+        self.problem = Problem(self.node, LOG, "cron_pruning", name)
         self.next_step = float("-inf")  # by the node's clock
         self.rows = MAX_STEP
 
@@ -52,7 +43,6 @@ class Pruning:
         return pause
 
     def step(self, abandons: bool = True) -> None:
-        """Remove some rows, and plan the next step."""
         clock = self.node.clock
         try:
             with self.ledger.turn() as turn:

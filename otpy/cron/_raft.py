@@ -1,33 +1,36 @@
 """A ledger in a Raft cluster of the program's own nodes: no database is needed.
 
-Each process that uses the ledger has a copy in memory (``row_copy.py``). A transaction first gets
+Each process that uses the ledger has a copy in memory (``_row_copy.py``). A transaction first gets
 the changes that the copy has missed, and in the end sends the rows that it has changed
 (``cron/_machines/raft_ledger.py``). So all members store the same rows, whatever version of SQLite
 a node has.
 """
 
+import json
 import sqlite3
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any
+from itertools import count
+from typing import Any, cast
 
 from otpy import ra
 from otpy._runtime._current import current
 from otpy._runtime.ports import Clock
 from otpy._runtime.waiting import pause_before_retry
 from otpy._system.dates import datetime, utc_time
+from otpy.cron import _row_copy as row_copy
 from otpy.cron._database import Database, check_format, read_number
-from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, changes_since, whole
-from otpy.cron._raft_envelopes import Envelopes
-from otpy.cron._row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
+from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, Key, changes_since, whole
 from otpy.cron._sqlite import SqliteTransaction
+from otpy.cron._tables import ADDED_TABLES
 from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.terms.names import At
 
 CLUSTER = "cron"
 LOCK_PAUSE = 0.01  # seconds between two attempts to get the lock
+IGNORED_TABLE, FORMAT = "changed", "otpy cron row 1"
 
 
 class RaftDatabase(Database):
@@ -60,13 +63,13 @@ class RaftDatabase(Database):
     @contextmanager
     def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction]:
         if not exclusive:
-            raise no_tables_of_jobs("Raft")
+            raise row_copy.no_tables_of_jobs("Raft")
         copy = self._begin()
         changes: Changes = {}
         try:
             copy.execute("BEGIN")
             yield SqliteTransaction(copy)
-            changes = self._envelopes.wrap(changed_rows(copy))
+            changes = self._envelopes.wrap(row_copy.changed_rows(copy))
             answer = self._command("commit", changes)
             self._may_hold_lock = False
             if answer != "committed":
@@ -97,7 +100,6 @@ class RaftDatabase(Database):
             raise StoreError(f"{self._name}: {error}") from error
 
     def _begin(self) -> sqlite3.Connection:
-        """Lock the ledger, and bring the copy up to date."""
         node = current().node
         if self._may_hold_lock:
             self._command("commit", {})
@@ -122,7 +124,7 @@ class RaftDatabase(Database):
     def _catch_up(self, missed: list[Changes]) -> sqlite3.Connection:
         copy = self._connected()
         for changes in missed:
-            write_rows(copy, self._envelopes.unwrap(changes))
+            row_copy.write_rows(copy, self._envelopes.unwrap(changes))
         self._version += len(missed)
         return copy
 
@@ -135,18 +137,16 @@ class RaftDatabase(Database):
         version, rows = self._query(whole)
         copy, self._version = self._connected(), -1
         if copied is None:
-            remove_rows(copy)
+            row_copy.remove_rows(copy)
             copied, self._envelopes = {}, Envelopes()
         changes: Changes = dict.fromkeys(copied.keys() - rows.keys())
         changes |= {key: row for key, row in rows.items() if copied.get(key) != row}
-        write_rows(copy, self._envelopes.unwrap(changes))
+        row_copy.write_rows(copy, self._envelopes.unwrap(changes))
         self._version = version
-        found: Changes = rows
-        return found
+        return cast("Changes", rows)
 
     def _connected(self) -> sqlite3.Connection:
-        if self._copy is None:
-            self._copy = new_copy()
+        self._copy = self._copy or row_copy.new_copy()
         return self._copy
 
     def _query(self, function: Any) -> Any:
@@ -164,11 +164,9 @@ class RaftDatabase(Database):
             raise
 
     def _unlock(self) -> None:
-        try:
+        with suppress(StoreError):  # the lock ends by itself
             self._command("commit", {})
             self._may_hold_lock = False
-        except StoreError:
-            pass  # the lock ends by itself
 
     @property
     def _name(self) -> str:
@@ -187,3 +185,37 @@ class RaftDatabase(Database):
         self._version = -1
         if copy is not None:
             copy.close()
+
+
+class Envelopes:
+    """The envelopes that are in use, as of the version of one copy.
+
+    A row of a table that a migration has added travels in an *envelope*: a row of three values for
+    the scratch table "changed". So a new table needs no new machine version, which would rule out a
+    rollback. Envelopes are never deleted, but emptied and used again. Stored ledgers have this
+    form, so it must not change.
+    """
+
+    def __init__(self) -> None:
+        self._contents: dict[Key, Key] = {}  # the key of the row in each
+
+    def wrap(self, changes: Changes) -> Changes:
+        wrapped = {key: row for key, row in changes.items() if key[0] not in ADDED_TABLES}
+        used = {key: envelope for envelope, key in self._contents.items()}
+        free = (one for n in count() if (one := (IGNORED_TABLE, str(n))) not in self._contents)
+        for key in sorted(changes.keys() - wrapped.keys()):
+            content = (json.dumps(key), json.dumps(changes[key])) if changes[key] else (None, None)
+            wrapped[used.get(key) or next(free)] = (FORMAT, *content)
+        return wrapped
+
+    def unwrap(self, changes: Changes) -> Changes:
+        """Take up changes that the cluster has stored, and return them as the copy needs them."""
+        rows: Changes = {self._contents.pop(key): None for key in changes if key in self._contents}
+        for key, row in changes.items():
+            if key[0] != IGNORED_TABLE:
+                rows[key] = row
+            elif row is not None and row[1] is not None:
+                self._contents[key] = inner = tuple(json.loads(row[1]))
+                rows[inner] = tuple(json.loads(row[2]))
+        # A later version may have added tables.
+        return {key: row for key, row in rows.items() if key[0] in row_copy.KEYS}

@@ -25,12 +25,10 @@ class History:
         self._fetched: dict[Row, Row] = {}
 
     def slots(self, keys: Iterable[tuple[str, str]]) -> None:
-        """Fetch slots by the name of their entry and their id."""
         absent = [key for key in keys if not row_copy.read_row(self._copy, (SLOT, *key))]
         self._fetch(SLOT, [as_json((SLOT, *key)) for key in absent])
 
     def entries(self, names: Iterable[str]) -> None:
-        """Fetch rows of ``otpy_cron_entry``."""
         absent = [name for name in names if not row_copy.read_row(self._copy, (ENTRY, name))]
         self._fetch(ENTRY, [as_json((ENTRY, name)) for name in absent])
 
@@ -44,11 +42,9 @@ class History:
             self._scan(SLOT, [("ZREVRANGEBYSCORE", key, high, low) for low, high in periods], most)
 
     def failed(self, most: int) -> None:
-        """Fetch the slots that have failed last."""
         self._scan(SLOT, [("ZREVRANGEBYSCORE", FAILED, "+inf", 0)], most)
 
     def started(self, name: str | None, most: int) -> None:
-        """Fetch the slots that started last, of one entry or of all."""
         of_all = [("ZREVRANGEBYSCORE", key, "+inf", 0) for key in (SOLE, ENDED)]
         for range_ in of_all if name is None else _of_names([name]):
             count = most + 1

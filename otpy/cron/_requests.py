@@ -34,8 +34,6 @@ MAX_FOUND = 1000  # entries of one request
 
 
 class Connection(Protocol):
-    """The owner of a connection to the ledger."""
-
     ledger: Ledger
 
     def enter(self) -> None:
@@ -140,7 +138,6 @@ class Requests:
 
     @contextmanager
     def reading(self) -> Generator[Turn]:
-        """Begin a transaction that changes nothing."""
         with self._connected(), self.ledger.database.reading() as made:
             yield Turn(self.ledger, made)
 
@@ -174,7 +171,10 @@ class Requests:
             return found
         if found is None:
             raise self._unknown(name)
-        return _planned(found)
+        try:
+            return Definition.read(found.text).planned(name)
+        except ValueError as error:
+            raise BadArgument(f"entry {name!r}: {error}; replace it with cron.add") from None
 
     def _look_up(self, turn: Turn, name: Any, removed: bool = False) -> Planned | StoredRow | None:
         if not (isinstance(name, str) and name.isprintable()):
@@ -196,15 +196,12 @@ class Requests:
     def _crontab(self, turn: Turn) -> Mapping[str, Planned]:
         if self.crontab is not None:
             return self.crontab
-        rows = turn.all_entries()
-        return {
-            row.name: _of_row(row) for row in sorted(rows, key=lambda row: row.name) if row.given
-        }
+        rows = sorted(turn.entries(), key=lambda row: row.name)
+        return {row.name: _of_row(row) for row in rows if row.given}
 
     # Questions.
 
     def entries(self) -> dict[str, str]:
-        """Return the expressions of the crontab."""
         crontab = self.crontab
         if crontab is None:
             with self.reading() as turn:
@@ -216,7 +213,6 @@ class Requests:
         return next_runs(self.known(name), self.ledger.database.now(), count)
 
     def explain(self, name: Any) -> str:
-        """Return in words when an entry runs."""
         planned = self.known(name)
         if planned.expression is None:
             return "once per start of the cluster"
@@ -241,7 +237,6 @@ class Requests:
             return None if found is None else self._described(turn, [name])[0]
 
     def find(self, match: Any, after: Any, most: Any) -> list[EntryInfo]:
-        """Describe stored entries, in the order of their names."""
         check_count("most", most, MAX_FOUND)
         _check_text("match", match)
         _check_text("after", after)
@@ -259,7 +254,7 @@ class Requests:
             self.roster.read(turn)
             notable = [
                 *(row.name for row in table.of_other_jobs(self.roster.living_jobs(turn))),
-                *turn.names_in("claimed", most),
+                *turn.running_entries(most),
                 *turn.failed_lately(),
             ]
             names = dict.fromkeys(name for name in (*notable, *crontab) if match in name)
@@ -291,7 +286,6 @@ class Requests:
     # Changes.
 
     def run_now(self, name: Any, slot: str) -> int:
-        """Ask for a run outside the schedule."""
         self.known(name)
         return self.change(partial(Turn.request, due=[Due(name, slot, None)]))
 
@@ -301,11 +295,8 @@ class Requests:
         return sum(self.change(partial(Turn.request, due=part)) for part in chunks(slots, MAX_STEP))
 
     def pause(self, name: Any, paused: bool) -> None:
-        self._change_entry(
-            name,
-            lambda turn, _: turn.pause(name, paused),
-            lambda table, row: table.pause(row, paused),
-        )
+        of_stored = partial(StoredTable.pause, paused=paused)
+        self._change_entry(name, lambda turn: turn.pause(name, paused), of_stored)
 
     def reschedule(self, name: Any, expression: Any, zone: Any) -> None:
         changed = rescheduled(self.known(name).entry, str(expression), zone)
@@ -318,18 +309,18 @@ class Requests:
                 raise BadArgument("@reboot belongs in a crontab; for one run give a datetime")
             table.add([(name, row.job, new)])
 
-        self._change_entry(name, lambda turn, _: turn.reschedule(name, changed.schedule), of_stored)
+        self._change_entry(name, lambda turn: turn.reschedule(name, changed.schedule), of_stored)
 
     def _change_entry(
         self,
         name: Any,
-        of_crontab: Callable[[Turn, Planned], None],
+        of_crontab: Callable[[Turn], None],
         of_stored: Callable[[StoredTable, StoredRow], None],
     ) -> None:
         def change(turn: Turn) -> bool:
             found = self._look_up(turn, name)
             if isinstance(found, Planned):
-                of_crontab(turn, found)
+                of_crontab(turn)
             elif found is not None:
                 of_stored(StoredTable(turn), found)
             return found is not None
@@ -352,7 +343,6 @@ class Requests:
         self.change(add)
 
     def remove(self, name: Any) -> bool:
-        """Remove a stored entry; return whether there was one."""
 
         def remove(turn: Turn) -> bool:
             if not isinstance(name, str):
@@ -364,13 +354,6 @@ class Requests:
             return False
 
         return self.change(remove)
-
-
-def _planned(row: StoredRow) -> Planned:
-    try:
-        return Definition.read(row.text).planned(row.name)
-    except ValueError as error:
-        raise BadArgument(f"entry {row.name!r}: {error}; replace it with cron.add") from None
 
 
 def _of_row(row: EntryRow) -> Planned:

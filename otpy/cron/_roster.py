@@ -74,19 +74,15 @@ class Roster:
         return {*self.links.values()} & self.crontabs.keys()
 
     def others(self) -> list[Crontab]:
-        """Return the other crontabs that the ledger remembers."""
         return [one for id_, one in self.crontabs.items() if id_ != self.id]
 
     def running(self) -> list[Crontab]:
-        """Return the crontabs that nodes run."""
         return [self.crontabs[id_] for id_ in sorted(self._running())]
 
     def known_entries(self) -> set[str]:
-        """Return the entries that a running node has."""
-        return {name for id_ in self._running() for name in self.crontabs[id_].schedules}
+        return {name for one in self.running() for name in one.schedules}
 
     def in_crontabs(self, names: Iterable[str]) -> list[str]:
-        """Return those of the names that a running node has in its crontab."""
         running = self.running()
         return [name for name in names if any(name in one.schedules for one in running)]
 
@@ -100,7 +96,6 @@ class Roster:
         return [one for id_, one in self.crontabs.items() if id_ in alive]
 
     def living_jobs(self, turn: Turn) -> set[str]:
-        """Return the jobs that the living nodes have declared."""
         return {job for one in self.living(turn) for job in one.jobs}
 
     def goes_first(self, occasion: int) -> bool:
@@ -122,7 +117,6 @@ class Roster:
         return min(times, default=None)
 
     def join(self, turn: Turn) -> None:
-        """Record this node's crontab."""
         self.read(turn)
         self.was_set_back |= any(one.seen > turn.now + SET_BACK for one in self.crontabs.values())
         known = self.crontabs.get(self.id)
@@ -195,12 +189,10 @@ class Roster:
         )
 
     def leave(self, turn: Turn) -> None:
-        """Remove this node."""
         turn.set_number(f"{CRONTAB}{self.id}", turn.now)
         self._remove(turn, self.holder)
 
     def read(self, turn: Turn) -> None:
-        """Read the nodes and their crontabs."""
         rows = turn.made.rows(
             "SELECT 'node', holder, alive_until, start FROM otpy_cron_node UNION ALL "
             "SELECT 'number', name, value, NULL FROM otpy_cron_number UNION ALL "

@@ -8,8 +8,7 @@ from collections.abc import Generator, Sequence
 
 from otpy._runtime.marks import may_use_files
 from otpy.cron._machines.raft_ledger import Changes
-from otpy.cron._migrations import DEFINITIONS, MIGRATIONS
-from otpy.cron._tables import SCHEMA, Row
+from otpy.cron._tables import DEFINITIONS, MIGRATIONS, SCHEMA, Row
 from otpy.terms.errors import StoreRefused
 
 KEYS = {  # the columns that identify a row
@@ -25,7 +24,6 @@ LOGGED = "CREATE TEMP TABLE changed (owner TEXT, key1 TEXT, key2 TEXT)"
 
 @may_use_files
 def new_copy() -> sqlite3.Connection:
-    """Return a copy without rows."""
     copy = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
     for statement in (*SCHEMA, *MIGRATIONS, LOGGED, *_triggers()):
         copy.execute(statement)
@@ -38,7 +36,6 @@ def remove_rows(copy: sqlite3.Connection) -> None:
 
 
 def no_tables_of_jobs(store: str) -> StoreRefused:
-    """Return the error for ``slot.transaction()``."""
     return StoreRefused(
         "slot.transaction() needs a ledger in SQLite, PostgreSQL or MySQL, because a "
         f"{store} ledger has no tables of yours"
@@ -72,7 +69,6 @@ def read_row(copy: sqlite3.Connection, key: Row) -> Row | None:
 
 
 def changed_rows(copy: sqlite3.Connection) -> Changes:
-    """Return the rows that the transaction has changed."""
     changes = {key: read_row(copy, key) for key in dict.fromkeys(changed_keys(copy))}
     copy.execute("DELETE FROM changed")
     return changes

@@ -1,7 +1,5 @@
 """Cron: the process that runs the jobs of a crontab, once in the cluster for each slot.
 
-    children = [(Cron, {"crontab": [("*/5 * * * *", warm_cache)]})]
-
 Every node may run it. When a slot is due, each node tries to claim it in the ledger, and one
 succeeds. So no leader is needed, and a slot that all nodes were down for is found afterwards.
 
@@ -51,7 +49,6 @@ from otpy.cron._requests import Requests
 from otpy.cron._stored_entries import StoredEntries
 from otpy.cron._timetable import Timetable
 from otpy.cron._urls import ledger_of
-from otpy.cron.slot import Slot, SlotLost
 from otpy.election._fence import hooks
 from otpy.gen_server import GenServer
 from otpy.terms.errors import ReceiveTimeout, StoreError, StoreRefused
@@ -253,7 +250,6 @@ class Scheduler:
         self.node = current().node
         self.planned = planned = entries.crontab
         self.limits = limits = Limits(options.get("queues", {}))
-        self.terms = {name: limits.add(one.entry) for name, one in planned.items()}
         self.poll_time = in_seconds(options.get("poll", POLL_INTERVAL))
         self.shutdown = in_seconds(options.get("shutdown"))
         claim_time = in_seconds(options.get("claim_time", CLAIM_TIME))
@@ -264,19 +260,14 @@ class Scheduler:
         holder, name = pid_to_stored(self.pid), self.name
         self.ledger = Ledger(self.database, holder, claim_time)
         self.timetable = Timetable(planned)
-        self.deployment = Deployment(self.node, name, holder, self.timetable, entries.jobs)
-        self.stored = StoredEntries(
-            self.node, self.ledger, entries.jobs, planned, self.terms, limits
-        )
+        self.deployment = Deployment(name, holder, self.timetable, entries.jobs)
+        self.stored = StoredEntries(self.ledger, entries, limits)
         self.requests = Requests(self, planned)
         self.roster = self.deployment.roster
         self.peers = Peers(self.node, name, planned)
         keep = in_seconds(options.get("keep", KEEP_ROWS_TIME))
-        self.pruning = Pruning(self.node, name, self.database, keep, self.roster)
-        paused = self.timetable.paused
-        self.jobs = Jobs(
-            self.node, options, planned, paused, self.stored, self.ledger, limits, self.record
-        )
+        self.pruning = Pruning(name, self.database, keep, self.roster)
+        self.jobs = Jobs(options, self.timetable, self.stored, limits, self.record)
         self.problem = Problem(self.node, LOG, "cron_ledger", name)
         self.is_open = False
         self.tables = set[str]()  # those that the ledger had when it was last opened
@@ -309,7 +300,6 @@ class Scheduler:
     # Time.
 
     def tick(self) -> None:
-        """Do what is due, and come back when something is."""
         self.woken = True  # this tick records the ends that it gathers
         if self.gathering_time:
             self.gather_ends(self.gathering_time)
@@ -354,7 +344,6 @@ class Scheduler:
         return self.move is not None and isinstance(error, LedgerMoved)
 
     def forget(self) -> None:
-        """Drop the conclusions of a turn that was not completed."""
         self.idle_counters = None
         self.deployment.forget()
         self.stored.forget()
@@ -391,7 +380,6 @@ class Scheduler:
         self.wake()
 
     def record(self, end: End) -> None:
-        """Have the end of a job written to the ledger."""
         self.ends.append(end)
         self.wake()
 
@@ -521,7 +509,6 @@ class Scheduler:
         return turn, verdicts
 
     def write(self, agenda: Agenda) -> tuple[Turn, Verdicts | None]:
-        """Do a turn with the lock."""
         self.idle_counters = None
         with self.ledger.turn() as turn:
             if not self.deployment.follow(turn, agenda.renews):
@@ -575,16 +562,20 @@ class Scheduler:
             added = [one.add_due(turn, self.step) for one in (self.deployment, self.stored)]
         if not (agenda.settles or any(added)):
             return None
-        room, load = self.limits.room(), self.stored.load
+        room = self.limits.room()
         if self.is_draining or self.node.deadline.applies_to(self.pid):
             # Start no more jobs, because the coming stop might interrupt them.
             room = dict.fromkeys(room, 0)
         return turn.settle(
-            agenda.claims, self.terms, room, polls=agenda.polls, step=self.step, load=load
+            agenda.claims,
+            self.stored.terms,
+            room,
+            polls=agenda.polls,
+            step=self.step,
+            load=self.stored.load,
         )
 
     def tick_off(self, agenda: Agenda) -> None:
-        """Note that the transaction has succeeded."""
         del self.ends[: len(agenda.ends)]
         if agenda.polls:
             self.next_poll, self.expects_news = agenda.began + self.poll_time, False
@@ -623,7 +614,6 @@ class Scheduler:
             self.jobs.emit(state, name, id_, reason)
 
     def carry_out(self, verdicts: Verdicts) -> None:
-        """Do what the ledger's transaction has decided."""
         for claim, reason in verdicts.lost:
             self.jobs.stop(claim, reason)
         for claim, holder in verdicts.taken_over.items():
@@ -712,6 +702,3 @@ class Scheduler:
         for claim in lost:
             self.jobs.stop(claim, LOST_REASON)
         return True
-
-
-__all__ = ["Cron", "CronOptions", "Slot", "SlotLost"]

@@ -7,7 +7,6 @@ file or ask a server. It stands for the first database that the simulation comes
 
 import os
 import re
-from typing import Any
 
 from otpy._stores.address import is_function, plain_url, sqlite_path, unquoted
 from otpy.cron._database import Database
@@ -18,26 +17,17 @@ LOGIN = re.compile(r"(?i)^(postgres|mysql|redis)[\w+]*://([^/?]*@)?")
 
 
 class Twins:
-    """The ledgers of one simulation."""
-
     def __init__(self) -> None:
         self._numbers: dict[str, int] = {}  # for each database, in the order of their first use
         self._ledgers: dict[tuple[int, str], MemoryDatabase] = {}
 
     def connect(self, ledger: object, schema: object) -> MemoryDatabase:
-        """Return a new connection to the replacement for a ledger."""
         numbers = self._numbers
         number = 0 if is_function(ledger) else numbers.setdefault(_place(ledger), len(numbers))
         key = number, str(schema or "public")
         if key not in self._ledgers:
             self._ledgers[key] = MemoryDatabase()
         return self._ledgers[key].again()
-
-
-def twins_of(scheduler: Any) -> Twins:
-    """Return the ledgers of the simulation that has this scheduler."""
-    twins: dict[type, Twins] = scheduler.twins
-    return twins.setdefault(Twins, Twins())
 
 
 def _place(ledger: object) -> str:

@@ -19,9 +19,8 @@ from otpy._stores.sqlite import SqliteFile, SqliteMemory
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._database import Database, Transaction, check_format, read_number
-from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
-from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
+from otpy.cron._tables import ADDED_TABLES, MIGRATIONS, SCHEMA, STATE_FORMAT, TABLES, Row
 from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")
@@ -49,7 +48,7 @@ class SqliteDatabase(SqliteFile, Database):
 
     def __init__(self, path: str) -> None:
         super().__init__(path)
-        self._job_lock = JobLock()
+        self.job_lock: JobLock = JobLock()
 
     def open(self) -> None:
         folder = os.path.dirname(os.path.abspath(self.path))
@@ -120,7 +119,7 @@ class SqliteDatabase(SqliteFile, Database):
             if exclusive:
                 yield SqliteTransaction(connection)
             else:
-                with self._job_lock.held(connection):
+                with self.job_lock.held(connection):
                     yield SqliteTransaction(connection)
             connection.execute("COMMIT")
         except BaseException as error:
@@ -142,14 +141,6 @@ class SqliteDatabase(SqliteFile, Database):
                 connection.rollback()
         except sqlite3.Error as error:
             raise self._error(error) from error
-
-    @property
-    def locked_since(self) -> float | None:
-        return self._job_lock.since
-
-    def enforce_limit(self, is_abandoned: bool) -> None:
-        if is_abandoned:
-            self._job_lock.revoke()
 
     def now(self) -> datetime:
         # Unlike otpy's own clock, this one follows a test that freezes or moves the time.

@@ -44,8 +44,8 @@ from otpy.cron._entry import Planned
 from otpy.cron._ledger import Turn
 from otpy.cron._machines.intervals import Interval, is_once, read_times
 from otpy.cron._machines.slots import REMOVED_REASON, own_key, split_key
-from otpy.cron._migrations import DEFINITIONS
 from otpy.cron._tables import (
+    DEFINITIONS,
     ENDED,
     FIRST_JOB,
     PAUSED,
@@ -84,7 +84,6 @@ class StoredRow:
 
     @classmethod
     def of(cls, row: Sequence[Any]) -> "StoredRow":
-        """Return the entry for a row with the ``COLUMNS``."""
         name, job, text, last, paused, change = row
         return cls(name.removeprefix(STORED), job, text, instant(last), bool(paused), -change)
 
@@ -126,8 +125,6 @@ def _bounds(range_: int, until: int = SECONDS * MICROS - 1) -> tuple[int, int]:
 
 
 class StoredTable:
-    """The statements of one transaction about stored entries."""
-
     def __init__(self, turn: Turn) -> None:
         self.turn = turn
         self.made = turn.made
@@ -156,13 +153,11 @@ class StoredTable:
         return found
 
     def waiting_keys(self, most: int) -> list[str]:
-        """Return the keys of up to ``most`` waiting slots."""
         sql = "SELECT name, slot, kept FROM otpy_cron_slot WHERE state = 'waiting' LIMIT ?"
         rows = self.made.rows(sql, most)
         return [own_key(name, slot) if kept == REPLACED else name for name, slot, kept in rows]
 
     def first_due(self, jobs: Iterable[str]) -> dict[str, datetime]:
-        """Return when the first entry of each job is due."""
         rows = select_each(
             self.made,
             f"SELECT schedule, change FROM otpy_cron_entry WHERE {BETWEEN} AND schedule = ? "
@@ -299,9 +294,7 @@ class StoredTable:
             return False
         self._skip(REMOVED_REASON, [(self.turn.now, name)])
         position = _position(REMOVED, self.turn.now)
-        self.put(
-            [StoredRow(name, row.job, Definition("@reboot").text(), row.last, False, position)]
-        )
+        self.put([replace(row, text=Definition("@reboot").text(), paused=False, position=position)])
         return True
 
     def pause(self, row: StoredRow, paused: bool) -> None:
@@ -327,7 +320,6 @@ class StoredTable:
         )
 
     def put(self, rows: Sequence[StoredRow]) -> None:
-        """Store rows as they are."""
         self.turn.count(COUNTER)
         insert_all(
             self.made,
@@ -343,11 +335,8 @@ class StoredTable:
     # The changes that nodes make.
 
     def move(self, rows: Iterable[StoredRow]) -> None:
-        """Store the last slots and the positions of entries."""
-        update_all(
-            self.made,
-            "UPDATE otpy_cron_entry SET last = ?, change = ? WHERE name IN ({})",
-            [(micros(row.last), -row.position, STORED + row.name) for row in rows],
+        self.turn.set_last_slots(
+            (micros(row.last), -row.position, STORED + row.name) for row in rows
         )
 
     def set_back(self, jobs: Iterable[str]) -> None:
@@ -363,7 +352,6 @@ class StoredTable:
             )
 
     def prune_definitions(self) -> None:
-        """Delete the definitions of the slots that have ended."""
         self.made.write(
             f"DELETE FROM {DEFINITIONS} WHERE NOT EXISTS (SELECT 1 FROM otpy_cron_slot WHERE "
             f"name = {DEFINITIONS}.name AND slot = {DEFINITIONS}.slot AND {OPEN})"

@@ -6,24 +6,25 @@ its slots, and treats a replaced slot as an entry of its own, under ``own_key``.
 not due cost it nothing.
 """
 
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from datetime import timedelta
 from difflib import get_close_matches
 from functools import partial
 from logging import ERROR
 
+from otpy._runtime._current import current
 from otpy._runtime.logger import logger
-from otpy._runtime.node import Node
 from otpy._runtime.problems import Problem
 from otpy._system.dates import datetime
 from otpy.cron._claims import Claim, Due
 from otpy.cron._database import chunks
 from otpy.cron._definition import Definition
-from otpy.cron._entry import Entry, Planned
+from otpy.cron._entry import Planned
 from otpy.cron._ledger import MAX_STEP, Ledger, Turn
 from otpy.cron._limits import Limits
 from otpy.cron._machines.slots import Terms, own_key, split_key
+from otpy.cron._options import Entries
 from otpy.cron._roster import Roster
 from otpy.cron._stored import COUNTER, StoredRow, StoredTable
 from otpy.cron._timetable import due_slots, time_of
@@ -36,23 +37,15 @@ MAX_UNREADABLE = 20  # entries that a node reports
 
 
 class StoredEntries:
-    """``jobs`` are the declared jobs. ``terms`` is the crontab's, and is changed in place."""
+    """``jobs`` are the declared jobs. ``terms`` has the crontab's entries and the open ones."""
 
-    def __init__(
-        self,
-        node: Node,
-        ledger: Ledger,
-        jobs: Mapping[str, Entry],
-        crontab: Container[str],
-        terms: dict[str, Terms],
-        limits: Limits,
-    ) -> None:
-        self.node = node
+    def __init__(self, ledger: Ledger, entries: Entries, limits: Limits) -> None:
+        self.node = current().node
         self.ledger = ledger
-        self.jobs = jobs
-        self.crontab = crontab
-        self.terms = terms
-        self.functions = {job: limits.add(entry).function for job, entry in jobs.items()}
+        self.jobs = entries.jobs
+        self.crontab = entries.crontab
+        self.terms = {name: limits.add(one.entry) for name, one in self.crontab.items()}
+        self.functions = {job: limits.add(entry).function for job, entry in self.jobs.items()}
         self.open: dict[str, Planned] = {}  # the entries that run here, or were read lately
         self.job_of: dict[str, str] = {}  # for each of those
         self.first_due: dict[str, datetime] = {}  # by job
@@ -66,7 +59,6 @@ class StoredEntries:
         self._unreadable: set[str] = set()
 
     def forget(self) -> None:
-        """Drop the conclusions of a transaction that has failed."""
         self.version, self._reviewed = -1, None
         self.was_set_back |= self._has_set_back
 
@@ -118,7 +110,7 @@ class StoredEntries:
 
     # Entries with open slots.
 
-    def load(self, turn: Turn, names: Iterable[str], again: bool = False) -> None:
+    def load(self, turn: Turn, names: Iterable[str], again: bool) -> None:
         """Add the ``terms`` of about ``MAX_STEP`` entries, or with ``again`` read all anew."""
         if not self.jobs:
             return
@@ -195,7 +187,6 @@ class StoredEntries:
                 self._unload(name)
 
     def _is_open(self, key: str) -> bool:
-        """Return whether an entry is known to run here, or to wait."""
         return key in self.open or key in self.ledger.backlog
 
     # Problems.
@@ -207,7 +198,6 @@ class StoredEntries:
         return {one for one in stored[-MAX_STEP:] if one not in rows or not rows[one].is_active}
 
     def jobs_of(self, turn: Turn, names: list[str]) -> set[str]:
-        """Return the jobs of the stored entries among ``names``."""
         return {row.job for row in StoredTable(turn).get(names).values()}
 
     def failed_lately(self, turn: Turn) -> list[str]:
@@ -252,7 +242,6 @@ def _latest_first(row: StoredRow) -> float:
 
 
 def no_such_job(name: str, job: str, declared: Collection[str]) -> str:
-    """Return the text about an entry whose job no running node has."""
     near = get_close_matches(job, declared, 1)
     return (
         f"the stored entry {name!r} waits, because no running node has its job {job!r}"

@@ -32,21 +32,12 @@ SUMMARY = (
 
 
 class Survey:
-    """Reads the ledger's waiting slots into a backlog, one page at a time."""
-
-    def __init__(self, terms: Mapping[str, Terms], load: Load | None) -> None:
+    def __init__(self, terms: Mapping[str, Terms], load: Load) -> None:
         self.backlog = Backlog(terms)
         self.is_complete = False  # whether every page has been read once
-        self._load = load
-        self._after: str | None = (
-            None  # the last name of the latest page; None if one page is enough
-        )
+        self.load = load  # a node keeps the terms of stored entries only while it uses them
+        self._after: str | None = None  # the latest page's last name; None if one page is enough
         self._news: list[int] = []
-
-    def load(self, turn: "Turn", names: Iterable[str], again: bool = False) -> None:
-        """Load the terms of stored entries, because a node keeps them only while it uses them."""
-        if self._load is not None:
-            self._load(turn, names, again)
 
     def poll(self, turn: "Turn") -> None:
         """Look for the waiting slots that others have written, or have started."""
@@ -74,7 +65,6 @@ class Survey:
         return [name for (name,) in turn.made.rows(sql, turn.now, FRONT)]
 
     def read(self, turn: "Turn", keys: Sequence[str]) -> None:
-        """Bring some entries up to date."""
         names = [*dict.fromkeys(split_key(key)[0] for key in keys)]
         self._take(turn, select_all(turn.made, SUMMARY.format("AND name IN ({})"), names), keys)
 
@@ -84,7 +74,7 @@ class Survey:
         rows: list[Row] = [
             (own_key(name, own) if own else name, *rest) for name, *rest, own in found
         ]
-        self.load(turn, [row[0] for row in rows if row[0] not in backlog], again=True)
+        self.load(turn, [row[0] for row in rows if row[0] not in backlog], True)
         gone = set(asked)
         backlog.long -= gone
         for name, ready_at, count, _ in sorted(rows, key=lambda row: (row[3], row[0])):

@@ -1,7 +1,9 @@
 """The tables of a ledger, which are the same in each database.
 
 Nodes of two versions share a ledger during a deploy, and a role may lack the right to change the
-tables. So the tables of format 1 never change, and further ones come from ``_migrations.py``.
+tables. So the tables of format 1 never change, and a migration only adds a table, which a node
+ignores if it does not know it. A migration can be repeated. The database's catalog tells whether it
+was applied, so no counter can be wrong after an interruption.
 """
 
 from typing import Any
@@ -32,6 +34,19 @@ SCHEMA = (
     "CREATE TABLE IF NOT EXISTS otpy_cron_number (name TEXT PRIMARY KEY, value BIGINT NOT NULL)",
 )
 STATE_FORMAT = f"INSERT INTO otpy_cron_number VALUES ('format', {FORMAT}) ON CONFLICT DO NOTHING"
+
+DEFINITIONS = "otpy_cron_definition"
+ADDED_TABLES = (DEFINITIONS,)  # one for each migration
+MIGRATIONS = (
+    # 1: the definitions of open slots whose entries were replaced.
+    f"""CREATE TABLE IF NOT EXISTS {DEFINITIONS} (
+        name TEXT NOT NULL, slot TEXT NOT NULL, job TEXT NOT NULL, definition TEXT NOT NULL,
+        PRIMARY KEY (name, slot))""",
+)
+NOT_MIGRATED = (
+    f"cron lacks the right to create or use the table {DEFINITIONS}. The owner of its tables must "
+    "run:\n{};"
+)
 
 # The values of the column ``kept``. A replaced slot has outlived its entry, and has its own terms.
 ALONE, KEPT, REQUESTED, REPLACED = range(4)

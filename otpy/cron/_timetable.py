@@ -140,5 +140,4 @@ def missed_slots(planned: Planned, since: datetime, until: datetime) -> list[Due
 
 
 def next_runs(planned: Planned, now: datetime, count: int) -> list[datetime]:
-    """Return the next runs of an entry after ``now``, in its time zone."""
     return [at.astimezone(planned.zone) for at in islice(planned.slots_after(now), count)]

@@ -5,7 +5,8 @@ from typing import Any
 
 from otpy import supervisor
 from otpy._behaviours.child_spec import ChildSpec, child_spec
-from otpy.cron._scheduler import Cron, CronOptions
+from otpy.cron._options import CronOptions
+from otpy.cron._scheduler import Cron
 from otpy.supervisor import Flags, Supervisor
 from otpy.terms.values import is_list, is_tuple
 

@@ -26,7 +26,7 @@ from otpy.cron._database import Database, Transaction
 from otpy.cron._default_ledger import DefaultDatabase
 from otpy.cron._entry import Planned
 from otpy.cron._move import Move
-from otpy.cron._simulated import twins_of
+from otpy.cron._simulated import Twins
 from otpy.cron._sqlite import MemoryDatabase, SqliteDatabase
 from otpy.terms.defaults import NO_CLUSTER_IN_TESTS
 from otpy.terms.errors import BadArgument, StoreRefused
@@ -55,7 +55,8 @@ def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Dat
     is_simulated = THREAD.sched is not None and THREAD.sched.simulated
     cluster = _cluster(crontab, is_simulated) if ledger is None else None
     if is_simulated and (ledger is None or _is_outside(ledger, schema)):
-        return twins_of(THREAD.sched).connect(ledger, schema)
+        twins: Twins = THREAD.sched.twins.setdefault(Twins, Twins())
+        return twins.connect(ledger, schema)
     if cluster is not None:
         return _in_cluster(*cluster, schema, crontab)
     database = _in_file(options, crontab) if ledger is None else open_database(ledger)
@@ -95,7 +96,6 @@ def _in_cluster(url: object, name: str, schema: object, crontab: Mapping[str, Pl
 
 
 def _file_of(crontab: Mapping[str, Planned]) -> DefaultDatabase | None:
-    """Return the default file, if this host has one."""
     try:
         file = DefaultDatabase(crontab.values())
     except StoreRefused:  # there is no home directory
@@ -174,6 +174,7 @@ def _database_at(ledger: object, function: object = None) -> Database:
         return SqliteDatabase(path)
     url = unquoted(ledger)
     scheme, found, rest = url.partition("://")
+    has_password = ":" in rest.rpartition("@")[0]
     if is_postgres_address(url):
         from otpy.cron._postgres import PostgresDatabase
 
@@ -186,15 +187,11 @@ def _database_at(ledger: object, function: object = None) -> Database:
         from otpy.cron._redis import RedisDatabase
 
         return RedisDatabase(function or url)
-    elif scheme.lower() == "raft" and bool(found) == bool(rest) and not _has_password(rest):
+    elif scheme.lower() == "raft" and bool(found) == bool(rest) and not has_password:
         from otpy.cron._raft import CLUSTER, RaftDatabase
 
         return RaftDatabase(rest or CLUSTER)
     raise BadArgument(f"ledger={shown_unknown(ledger)}; expected {EXPECTED}")
-
-
-def _has_password(name: str) -> bool:
-    return ":" in name.rpartition("@")[0]
 
 
 class UnknownDatabase(Database):

@@ -27,8 +27,9 @@ def read_zone(zone: object) -> tzinfo:
     name = trimmed(zone) if isinstance(zone, str) else str(zone)
     if name.upper() == "UTC":
         return UTC
+    spelled = name if HAS_EXACT_ZONE_NAMES else _exact_names().get(name.lower(), name)
     try:
-        return zoneinfo.ZoneInfo(name if HAS_EXACT_ZONE_NAMES else _spelled_exactly(name))
+        return zoneinfo.ZoneInfo(spelled)
     except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:  # OSError: it is a folder
         pass
     known = {one.lower(): one for one in zoneinfo.available_timezones()}
@@ -44,10 +45,6 @@ def read_zone(zone: object) -> tzinfo:
 @cache
 def _exact_names() -> dict[str, str]:
     return {one.lower(): one for one in zoneinfo.available_timezones()}
-
-
-def _spelled_exactly(name: str) -> str:
-    return _exact_names().get(name.lower(), name)
 
 
 def _why_unknown(name: str, known: dict[str, str]) -> str:

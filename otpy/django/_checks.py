@@ -46,7 +46,6 @@ def check_children(**_: object) -> list[checks.CheckMessage]:
 
 
 def check_node(**_: object) -> list[checks.CheckMessage]:
-    """Check that each key of ``NODE`` is an argument of ``asgi.worker_node``."""
     try:
         node = read_settings().node
     except ImproperlyConfigured:

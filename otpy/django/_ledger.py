@@ -26,7 +26,6 @@ from otpy.cron._urls import check_nothing_is_left
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import TEST_DATABASES, is_testing
-from otpy.election._fence.places import Place
 from otpy.terms.errors import BadArgument, StoreError
 
 LOG = logger("otpy.cron")
@@ -61,7 +60,7 @@ class DatabaseLedger(Database):
         self._own: Database | None = None  # otpy's connection
         self._origin: DatabaseLedger | None = None  # its clock serves until this ledger connects
         self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
-        self._job_lock = JobLock()
+        self.job_lock: JobLock = JobLock()
         self._default_of: Mapping[str, Planned] | None = None  # a crontab that names no ledger
 
     def __repr__(self) -> str:
@@ -88,7 +87,9 @@ class DatabaseLedger(Database):
         return inner
 
     def open(self) -> None:
-        self._resolved().open()
+        own = self._resolved()
+        own.open()
+        self.place = own.place
         if self._default_of is not None and not (is_testing() or TEST_DATABASES in os.environ):
             check_nothing_is_left(self, self._default_of)
             self._default_of = None  # a running ``Cron`` must go on if its ledger is emptied
@@ -148,9 +149,7 @@ class DatabaseLedger(Database):
                     made.write(LOCK_FILE)
                 has_begun, driver = True, connection.connection
                 transaction.on_commit(lambda: committed.append(None), self.using)
-                with (
-                    self._job_lock.held(driver) if connection.vendor == "sqlite" else nullcontext()
-                ):
+                with self.job_lock.held(driver) if connection.vendor == "sqlite" else nullcontext():
                     yield made
         except Exception as error:
             if committed:
@@ -167,20 +166,8 @@ class DatabaseLedger(Database):
                 connection.close()  # its short limit belongs to the session
 
     @property
-    def place(self) -> Place | None:
-        return None if self._own is None else self._own.place
-
-    @property
     def may_conflict(self) -> bool:
         return True  # the settings may ask for repeatable read
-
-    @property
-    def locked_since(self) -> float | None:
-        return self._job_lock.since
-
-    def enforce_limit(self, is_abandoned: bool) -> None:
-        if is_abandoned:
-            self._job_lock.revoke()
 
     def in_schema(self, schema: object) -> "DatabaseLedger":
         other = self.again()

@@ -44,7 +44,6 @@ class Settings:
     shutdown: float
 
     def start_node(self) -> Node:
-        """Start the node of a worker."""
         return worker_node(**self.node)()
 
     def start_script(self) -> Node:

@@ -2,12 +2,16 @@
 
 import json
 import os
-from typing import NoReturn
+from functools import cache
+from typing import Any, NoReturn
 
 from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core import checks
-from django.core.exceptions import MiddlewareNotUsed
+from django.core.exceptions import ImproperlyConfigured, MiddlewareNotUsed
+from django.core.handlers.asgi import ASGIHandler
+from django.core.handlers.wsgi import WSGIHandler
+from django.core.signals import request_started
 from django.db import connections
 from django.db.models.signals import post_migrate
 from django.utils.decorators import sync_and_async_middleware
@@ -17,8 +21,9 @@ from otpy.django._checks import check_children, check_node
 from otpy.django._framework import Django
 from otpy.django._ledger import empty_stores
 from otpy.django._rollback import RollbackLedgers
-from otpy.django._settings import TEST_DATABASES, is_testing, read_settings
-from otpy.django._workers import prepare_worker
+from otpy.django._settings import EXAMPLE, TEST_DATABASES, is_testing, read_settings
+from otpy.wsgi._tree import Plan
+from otpy.wsgi._worker import WORKER
 
 
 class OtpyConfig(AppConfig):
@@ -46,8 +51,13 @@ class OtpyConfig(AppConfig):
 
 @sync_and_async_middleware
 def application_loaded(_get_response: object) -> NoReturn:
-    """Notice that the application is loaded. This middleware takes no part in requests."""
-    prepare_worker()
+    """Have the tree start if this process serves the application that it has loaded.
+
+    Only a server or a test client has Django load its middleware. This one sees no requests.
+    """
+    if not is_testing() and (plan := _plan()) is not None:
+        WORKER.application_loaded(plan, is_complete=True)
+        request_started.connect(_request_started)
     raise MiddlewareNotUsed
 
 
@@ -62,3 +72,26 @@ def _migrated(sender: AppConfig, using: str, **_: object) -> None:
 
 def _test_databases() -> dict[str, str]:
     return dict(json.loads(os.environ.get(TEST_DATABASES, "{}")))
+
+
+@cache
+def _plan() -> Plan | None:
+    given = read_settings()
+    if given.children is None:
+        if given.in_workers:
+            raise ImproperlyConfigured(
+                f"otpy would run nothing, because the settings have no {EXAMPLE}. If you start "
+                'your children in another way, write OTPY = {"IN_WORKERS": False}'
+            )
+        return None
+    # Check the settings now, so that a mistake is reported while the server loads the application.
+    given.joined()
+    children = given.tree if given.in_workers else ()
+    start_node = given.start_node if given.node else None
+    return Plan(children, start_node, given.start_wait, given.shutdown, setting='OTPY["SHUTDOWN"]')
+
+
+def _request_started(sender: Any, **_: object) -> None:
+    is_real = isinstance(sender, type) and issubclass(sender, (WSGIHandler, ASGIHandler))
+    if is_real and not is_testing() and (plan := _plan()) is not None:
+        WORKER.request_started(plan)

@@ -120,7 +120,7 @@ class MySQLLockSession(LockSession):
     """A session with a named lock."""
 
     def __init__(self, url: Url, name: str) -> None:
-        self.dialer = primary_of(url).dialer
+        self.dialer = primary_of(url)
         self.name = name
 
     @property

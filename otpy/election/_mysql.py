@@ -295,7 +295,7 @@ class MySQLStore(TableStore["Primary"]):
 
 
 def _check_settings(primary: "Primary", job: Job) -> None:
-    warn_of_risks(primary.risks(job.until), primary.dialer.where)
+    warn_of_risks(primary.risks(job.until), primary.where)
 
 
 def _rows(result: "Result") -> dict[str, Row]:

@@ -27,6 +27,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -82,8 +83,6 @@ def _of_program() -> list[Family]:
 
 
 class _OfNode(Collector):
-    """Reads the figures of a node at each scrape."""
-
     def __init__(self, node: Node) -> None:
         self._metrics = Metrics(node)
 
@@ -125,7 +124,7 @@ class _Registry:
 
 def _own(node: Node, program: bool) -> list[Family]:
     """Return the metrics of a node, and with ``program`` all others of this OS process."""
-    own = CollectorRegistry.collect(node.own(_Registry).of(node))
+    own = CollectorRegistry.collect(registry(node))
     return [*own, *(_of_program() if program else [])]
 
 
@@ -135,8 +134,6 @@ def _answer_worker(program: bool) -> list[Plain]:
 
 
 class _Scrape(Collector):
-    """The metrics of a node, or of all workers of its web server."""
-
     def __init__(self, node: Node | None, workers: bool, program: bool) -> None:
         self._node = node
         self._workers = workers
@@ -171,12 +168,8 @@ def _family(name: str, series: Series) -> Family:
     if metric.kind == "histogram":
         family = HistogramMetricFamily(name, metric.help, labels=metric.labels)
         for labels, (counts, total) in histograms.items():
-            buckets: list[tuple[str, float]] = []
-            seen = 0
-            for bound, count in zip((*metric.bounds, "+Inf"), counts, strict=True):
-                seen += count
-                buckets.append((str(bound), seen))
-            family.add_metric(labels, buckets, total)
+            bounds = map(str, (*metric.bounds, "+Inf"))
+            family.add_metric(labels, list(zip(bounds, accumulate(counts), strict=True)), total)
         return family
     kind = CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily
     made = kind(name, metric.help, labels=metric.labels)

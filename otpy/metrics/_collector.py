@@ -176,22 +176,21 @@ class Metrics:
         self.node = node
         self.series = {name: Series(metric) for name, metric in METRICS.items()}
         self._gone: dict[str, float] = {}  # peers without a session, and since when
+        lost = self.series["otpy_messages_lost_total"]
         self._special: dict[str, Callable[[Data], None]] = {
             "child_started": self._child_started,
             "elected": self._elected,
             "node_down": self._node_down,
             "scheduler_released": self._scheduler_released,
-            "broadcast_missed": lambda data: self._add(
-                "otpy_messages_lost_total", "missed", by=data["count"]
-            ),
-            "message_unreadable": lambda data: self._add("otpy_messages_lost_total", "unreadable"),
-            "send_unreachable": lambda data: self._add("otpy_messages_lost_total", "unreachable"),
+            "broadcast_missed": lambda data: lost.add("missed", by=data["count"]),
+            "message_unreadable": lambda data: lost.add("unreadable"),
+            "send_unreachable": lambda data: lost.add("unreachable"),
         }
         for name, metric in METRICS.items():
             if metric.kind == "counter" and not metric.labels:
                 self._add(name, by=0)
         for reason in ("unreadable", "unreachable", "missed"):
-            self._add("otpy_messages_lost_total", reason, by=0)
+            lost.add(reason, by=0)
         for event in (*COUNTED, *self._special):
             node.events.attach("otpy.metrics", event, self._count, often=False)
         node.own(Subjects).on_time.append(self._key_timed)

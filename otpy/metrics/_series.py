@@ -31,8 +31,6 @@ class Metric:
 
 @dataclass(slots=True)
 class Histogram:
-    """Observed values: how many fall between two bounds, and their sum."""
-
     counts: list[int]
     sum: float = 0.0
 

@@ -38,8 +38,6 @@ def plain(families: Iterable[Family]) -> list[Plain]:
 
 
 class Workers:
-    """The other workers of a node's web server."""
-
     def __init__(self) -> None:
         self._is_worker: dict[Creation, bool] = {}  # the answers of the connected nodes
 

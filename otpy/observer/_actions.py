@@ -1,11 +1,16 @@
 """Actions on a node, which logs each of them with the name of the visitor."""
 
+from collections.abc import Callable
 from typing import Any
 
+from otpy import process
 from otpy._inspection.actions import LEVELS
+from otpy._inspection.cluster import receive_trace
 from otpy.observer._poller import ClusterPoller
 from otpy.observer._tasks_page import change_tasks
 from otpy.observer._texts import node_of
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
 
 NO_ANSWER = "the node does not answer"
 UNKNOWN_ACTION = "the node runs an older version, which does not support this"
@@ -19,6 +24,7 @@ STILL_WAITING = {
     "its Cron has not answered": UNCONFIRMED.format("its Cron has not answered in time"),
 }
 Result = dict[str, Any]
+Put = Callable[[dict[str, Any]], None]
 
 
 def act(poller: ClusterPoller, action: str, order: dict[str, str], who: str) -> Result:
@@ -76,3 +82,23 @@ def _ask(poller: ClusterPoller, node: str, question: str, who: str, **options: A
 def named(who: str) -> str:
     """Return how the log of a node names a visitor."""
     return f"{who}, in the web observer,"
+
+
+class Trace:
+    """A trace whose items go to ``put``. The last one has ``ended``."""
+
+    def __init__(self, poller: ClusterPoller, order: dict[str, str], who: str, put: Put) -> None:
+        self.node = poller.cluster.node
+        self.receiver: Pid | None = None
+        node = poller.node_with(order["incarnation"])
+        if node is None:
+            put({"ended": None, "error": why_out_of_reach(poller, order)})
+            return
+        options = {"match": order["match"], "who": named(who)}
+        with self.node.attached():
+            self.receiver = process.spawn(receive_trace, node, order["of"], options, put)
+
+    def close(self) -> None:
+        if self.receiver is not None:
+            with self.node.attached():
+                process.exit(self.receiver, KILL)

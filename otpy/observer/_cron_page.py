@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from otpy.observer._event_texts import describe_event
-from otpy.observer._poll import Poll
+from otpy.observer._poller import Poll
 from otpy.observer._threads import begin
 
 Data = dict[str, Any]
@@ -60,19 +60,12 @@ def cron(poll: Poll, query: Mapping[str, str], first: bool) -> Data:
 
 
 def _with_listed(poll: Poll, nodes: list[str], items: list[Data], text: str) -> list[Data]:
-    """Add the entries that nodes list without their runs."""
     by_name = {one["name"]: one for one in items}
     for one in poll.ask("names", nodes, kind="cron", match=text) if nodes else ():
         for item in one.get("items", ()):
             if item["name"] not in by_name:
                 health = "running" if item["running"] else "paused" if item["paused"] else "unknown"
-                by_name[item["name"]] = {
-                    **item,
-                    "health": health,
-                    "runs": [],
-                    "node": None,
-                    "nodes": [],
-                }
+                by_name[item["name"]] = dict(item, health=health, runs=[], node=None, nodes=[])
                 items.append(by_name[item["name"]])
             by_name[item["name"]]["nodes"].append(one["node"])
     return items

@@ -109,7 +109,6 @@ class TokenCheck:
 
 
 def owner() -> str:
-    """Return the name of the user who runs this program."""
     try:
         return getpass.getuser()
     except OSError, KeyError:  # a container may have no name for its user

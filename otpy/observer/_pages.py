@@ -15,8 +15,7 @@ from otpy._runtime._watch.vitals import Record
 from otpy._system import clocks
 from otpy.observer._cron_page import cron
 from otpy.observer._event_texts import describe_event, news
-from otpy.observer._poll import Poll
-from otpy.observer._poller import ClusterPoller
+from otpy.observer._poller import ClusterPoller, Poll
 from otpy.observer._problems import heading, list_problems
 from otpy.observer._process_page import process
 from otpy.observer._tasks_page import tasks

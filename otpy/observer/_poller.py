@@ -37,6 +37,9 @@ COST_FACTOR = 10  # a costly question is asked again after this many times its d
 HISTORY_EVERY = 10.0  # seconds between two records of a node
 KEPT_RECORDS = 360  # records of a node that are kept: an hour
 KEPT_EVENTS = 2 * MAX_EVENTS  # all that a node remembers, and as many from before its restart
+SILENT = "silent"
+# A node knows these questions only if it runs cron, or a horde with a store.
+OPTIONAL = frozenset(("crons", "stored_classes", "stored_key"))
 
 
 def _hold(
@@ -69,7 +72,6 @@ def _incarnations(cluster: Cluster) -> dict[str, str]:
 def _ask(
     cluster: Cluster, question: str, of: Iterable[str] | None, timeout: float, **options: Any
 ) -> list[Answer]:
-    """Ask as ``Cluster.ask`` does, and add the ``incarnation`` to each answer."""
     # If a node restarts meanwhile, a new pid may get the old incarnation, but never vice versa.
     before = _incarnations(cluster)
     answers = cluster.ask(question, of, timeout, **options)
@@ -79,8 +81,6 @@ def _ask(
 
 @dataclass(slots=True)
 class CachedAnswers:
-    """A question that was asked, and its answers when they have come."""
-
     at: float
     answers: "Future[Any]"
     seconds: float = 0.0
@@ -88,8 +88,6 @@ class CachedAnswers:
 
 @dataclass(slots=True)
 class Events:
-    """The latest events of a node, by their names."""
-
     incarnation: str | None = None
     latest: int = 0
     error: str | None = None  # why the node did not answer the last time
@@ -141,7 +139,6 @@ class ClusterPoller:
             return self._cluster
 
     def close(self) -> None:
-        """Leave the cluster."""
         with self._opening:
             self._cluster = None
             self._closed.set()
@@ -152,7 +149,6 @@ class ClusterPoller:
         self._closed.set()
 
     def __enter__(self) -> None:
-        """Count a page that opens."""
         with self._lock:
             self._pages += 1
 
@@ -197,11 +193,10 @@ class ClusterPoller:
         now = clocks.monotonic()
         with self._lock:
             asked = self._asked.get(key)
-            if asked is not None and (
-                not asked.answers.done() or now - asked.at < max(age, share * asked.seconds)
+            mine = False
+            if asked is None or (
+                asked.answers.done() and now - asked.at >= max(age, share * asked.seconds)
             ):
-                mine = False
-            else:
                 self._asked = dict(
                     (k, one) for k, one in self._asked.items() if now - one.at < self._kept_time
                 )
@@ -228,7 +223,6 @@ class ClusterPoller:
         return self._shared("nodes", self._read_nodes)
 
     def present(self) -> list[str]:
-        """Return the names of the nodes that answer."""
         return [one["node"] for one in self.nodes() if one["silent_since"] is None]
 
     def _read_nodes(self) -> list[Answer]:
@@ -292,7 +286,6 @@ class ClusterPoller:
             self._silent[name] = clocks.unix_time() if last is None else last["at"]
 
     def _forget_others(self) -> None:
-        """Forget what is kept of nodes that are no longer shown."""
         for kept in (self._history, self._events, self._probes):
             for name in [one for one in list(kept) if one not in self._rows]:
                 kept.pop(name, None)
@@ -320,10 +313,6 @@ class ClusterPoller:
         """Return the latest events of all nodes, the newest first; each has its ``node``."""
         return self._shared("events", self._read_events)
 
-    def events_failed(self) -> dict[str, str]:
-        """Return the nodes whose events could not be read the last time, with the reason."""
-        return {name: one.error for name, one in list(self._events.items()) if one.error}
-
     def _read_events(self) -> list[Answer]:
         # Their numbers differ, so each node has a question of its own.
         for asked in [begin(partial(self._read_events_of, name)) for name in self.present()]:
@@ -347,3 +336,46 @@ class ClusterPoller:
             is_foreign = place != name and place in self.cluster.known
             item.update(node=name, incarnation=None if is_foreign else kept.incarnation)
         kept.add(answer["items"])
+
+
+class Poll:
+    """The questions for one update of a page. Several threads may ask at the same time.
+
+    A page asks only through its ``Poll``, which notes each node that is silent or fails to answer.
+    So every page can tell "there is none" from "none was found".
+    """
+
+    def __init__(self, poller: ClusterPoller) -> None:
+        self.poller = poller
+        self.rows = poller.nodes()
+        self.present: list[str] = [x["node"] for x in self.rows if x["silent_since"] is None]
+        # The nodes whose answers are missing, with the first reason.
+        self.failed = {x["node"]: SILENT for x in self.rows if x["silent_since"] is not None}
+
+    def ask(
+        self, question: str, of: Iterable[str] | None = None, costly: bool = False, **options: Any
+    ) -> list[Answer]:
+        answers = self.poller.ask(question, self.present if of is None else of, costly, **options)
+        for one in answers:
+            if one["error"] and not (one["error"] == "unknown_question" and question in OPTIONAL):
+                self.failed.setdefault(one["node"], one["error"])
+        return answers
+
+    def only(self, node: str) -> list[str]:
+        """Return a list with the node that the visitor has chosen, or none if it is silent."""
+        if node in self.present:
+            return [node]
+        self.failed[node] = SILENT
+        return []
+
+    def events(self) -> list[Answer]:
+        found = self.poller.events()
+        for node, kept in list(self.poller._events.items()):
+            if kept.error:
+                self.failed.setdefault(node, kept.error)
+        return found
+
+    @property
+    def reaches_nobody(self) -> bool:
+        """True if no node answers. The nodes may have gone since they were last listed."""
+        return all(self.failed.get(node) == "noconnection" for node in self.present)

@@ -28,18 +28,19 @@ def list_problems(
 ) -> list[Item]:
     """Return the warnings, from the nodes and events of a ``ClusterPoller`` and merged names."""
     silent = [row["node"] for row in rows if row["silent_since"] is not None]
-    twice = dict(held_twice(row for row in rows if row["silent_since"] is None))
+    present = [row for row in rows if row["silent_since"] is None]
+    twice = dict(held_twice(present))
     found = [
         *_silent(rows, _stopped(events), now),
         *_lost(rows, now),
-        *_unconnected(rows),
+        *_unconnected(present),
         *_held_twice(twice),
         *_disputed((one for one in names if one["name"] not in twice), hangs(rows, silent)),
-        *_problems(rows),
-        *_warnings(rows),
-        *_crashes(rows),
+        *_problems(present),
+        *_warnings(present),
+        *_crashes(present),
     ]
-    return [*found, *_changing(rows)][:MAX_SHOWN_ITEMS]
+    return [*found, *_changing(present)][:MAX_SHOWN_ITEMS]
 
 
 def _item(about: str, text: str, calm: bool = False, link: Item | None = None) -> Item:
@@ -80,12 +81,12 @@ def _lost(rows: list[Item], now: float) -> Iterator[Item]:
 
 
 def _unconnected(rows: list[Item]) -> Iterator[Item]:
-    for one, other in unconnected_pairs(row for row in rows if row["silent_since"] is None):
+    for one, other in unconnected_pairs(rows):
         about = f"{short_node(one)} and {short_node(other)}"
         yield _item(about, "do not see each other, so each side may have leaders of its own.")
 
 
-def holder(one: Item) -> str:
+def _holder(one: Item) -> str:
     """Return the short text for the holder of a name: a process, or a member of a Raft cluster."""
     found: str = one["holder"]
     return short_node(found) if found == one["node"] else short_pid(found)
@@ -99,7 +100,7 @@ def _held_twice(twice: dict[str, list[str]]) -> Iterator[Item]:
 
 def _disputed(names: Iterable[Item], one_hangs: bool) -> Iterator[Item]:
     for name, items in disputed(names):
-        holders = [holder(one) for one in items]
+        holders = [_holder(one) for one in items]
         link = _link("names", "See who has it", match=name)
         if len(holders) > 1:
             yield _item(name, f"has {len(holders)} holders: {listed(holders)}.", link=link)
@@ -113,7 +114,7 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
     """Yield the lasting problems, errors first. One that several nodes have alike is one item."""
     alike: dict[tuple[str, str, str], list[tuple[str, Item]]] = {}
     for row in rows:
-        for one in row["warnings"] if row["silent_since"] is None else ():
+        for one in row["warnings"]:
             if "subject" in one:
                 key = (one["kind"], one["subject"], _cause(one))
                 alike.setdefault(key, []).append((short_node(row["node"]), one))
@@ -148,8 +149,6 @@ def _failures(problem: Item) -> int:
 
 def _warnings(rows: list[Item]) -> Iterator[Item]:
     for row in rows:
-        if row["silent_since"] is not None:
-            continue
         node = short_node(row["node"])
         for one in row["warnings"]:
             if "subject" in one:
@@ -165,7 +164,7 @@ def _warnings(rows: list[Item]) -> Iterator[Item]:
 
 def _crashes(rows: list[Item]) -> Iterator[Item]:
     """Yield the recent crashes, because those of keys and tasks make no loop of restarts."""
-    crashed = [row for row in rows if row["silent_since"] is None and row.get("crashes_last_hour")]
+    crashed = [row for row in rows if row.get("crashes_last_hour")]
     if total := sum(row["crashes_last_hour"] for row in crashed):
         nodes = listed([short_node(row["node"]) for row in crashed])
         about = f"{number(total)} {'process' if total == 1 else 'processes'}"
@@ -180,13 +179,12 @@ def _changing(rows: list[Item]) -> Iterator[Item]:
         "stopping": "is stopping gracefully.",
     }
     for row in rows:
-        if row["silent_since"] is None and row["state"] in texts:
+        if row["state"] in texts:
             link = _link("tree", "Follow", node=row["node"])
             yield _item(short_node(row["node"]), texts[row["state"]], True, link)
 
 
 def heading(items: list[Item], is_complete: bool) -> str:
-    """Return the sentence at the top of the first page."""
     if not items:
         return "All is well" if is_complete else "Some answers are missing"
     things = "item needs" if len(items) == 1 else "items need"

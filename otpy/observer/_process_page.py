@@ -14,7 +14,7 @@ from typing import Any
 from otpy._inspection._key_labels import key_from
 from otpy._inspection.merging import merged_stored
 from otpy.observer._event_texts import describe_event
-from otpy.observer._poll import Poll
+from otpy.observer._poller import Poll
 from otpy.observer._texts import node_of, short_node
 from otpy.observer._threads import begin
 
@@ -107,7 +107,6 @@ def _gone(poll: Poll, pid: str, incarnation: str, nodes: list[str]) -> Data:
 
 
 def _latest(answer: Data) -> float:
-    """Return the time of the last event about a process."""
     events = answer["process"]["events"]
     return float(events[-1]["at"]) if events else 0.0
 
@@ -120,9 +119,7 @@ def _with_state(answer: Data, states: Iterable[Data]) -> Data:
         found["state_error"] = "has not answered yet"
     for other in states:
         details: Data = other.get("process") or {}
-        is_same = (
-            details.get("pid") == found["pid"] and other["incarnation"] == found["incarnation"]
-        )
+        is_same = (details.get("pid"), other["incarnation"]) == (found["pid"], found["incarnation"])
         if is_same and found["alive"] and details["alive"]:
             found |= {key: details.get(key) for key in STATE}
     return {**found, "events": [describe_event(one | place) for one in reversed(found["events"])]}

@@ -22,8 +22,6 @@ STOP_TIMEOUT = 1  # seconds for answers that are being sent when the server stop
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """The server's address and certificate."""
-
     host: str = "127.0.0.1"
     port: int = 4040
     certificate: str | None = None

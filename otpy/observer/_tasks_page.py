@@ -13,8 +13,7 @@ from otpy._inspection._saved_tasks import (
     Sample,
     hordes_in,
 )
-from otpy.observer._poll import Poll
-from otpy.observer._poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller
+from otpy.observer._poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller, Poll
 from otpy.observer._threads import begin
 
 Data = dict[str, Any]

@@ -15,7 +15,6 @@ def short_pid(pid: str) -> str:
 
 
 def node_of(pid: str) -> str:
-    """Return the node's name in the text of a pid."""
     return pid.rpartition(".")[0]
 
 

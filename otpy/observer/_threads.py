@@ -10,7 +10,6 @@ from concurrent.futures import Future
 
 
 def begin[T](function: Callable[[], T]) -> "Future[T]":
-    """Start a function, and return the future of its result."""
     future: Future[T] = Future()
 
     def run() -> None:

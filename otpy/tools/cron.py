@@ -26,11 +26,10 @@ from otpy.cron._entry import Planned, doubts_about, read_schedule
 from otpy.cron._ledger import Ledger, SlotRow
 from otpy.cron._machines.expressions import REBOOT, BadExpression
 from otpy.cron._machines.intervals import Interval, read_times
-from otpy.cron._options import read_entries
+from otpy.cron._options import CronOptions, read_entries
 from otpy.cron._overview import UNHEALTHY, EntryInfo, arguments_text, described, seconds_of
 from otpy.cron._raft import RaftDatabase
 from otpy.cron._requests import Requests
-from otpy.cron._scheduler import CronOptions
 from otpy.cron._timetable import missed_slots, next_runs
 from otpy.cron._trees import crons_in
 from otpy.cron._urls import ledger_of

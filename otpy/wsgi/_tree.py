@@ -72,7 +72,6 @@ class Host:
         self._never_opens: str | None = None  # why no further attempt can open the node
 
     def start(self) -> None:
-        """Begin to start the node and the tree, unless that has begun."""
         with self._lock:
             if self._thread.ident is None:
                 self._wait_until = clocks.monotonic() + self.plan.start_wait
@@ -190,7 +189,6 @@ class Tree(WebHost, Owner):
         self._problem = Problem(node, LOG, "worker_tree", "web", outlives=True)
 
     def start(self) -> None:
-        """Begin to start the tree."""
         self.pause_takeovers(self._node)
         self._report("is still starting", after=self._plan.start_wait)
         threading.Thread(target=self._run, name="otpy-tree", daemon=True).start()

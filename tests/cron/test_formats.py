@@ -7,7 +7,7 @@ from decimal import Decimal
 
 from otpy import cron
 from otpy.cron import Cron
-from otpy.cron._raft_envelopes import Envelopes
+from otpy.cron._raft import Envelopes
 from otpy.testing import eventually
 from tests.helpers.paths import FORMATS
 

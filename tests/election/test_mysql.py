@@ -185,7 +185,7 @@ def test_a_server_that_has_lost_its_quorum_is_left(server, database):
     with pytest.raises(StoreError, match=r"at 127\.0\.0\.1"):
         one.ask("SIGNAL SQLSTATE '08S01' SET MYSQL_ERRNO = 1047", time.monotonic() + 5.0)
     assert one.holder(5.0) is None
-    where = one.client.ask(lambda link, _: link.dialer.where, time.monotonic() + 5.0)
+    where = one.client.ask(lambda link, _: link.where, time.monotonic() + 5.0)
     assert "at localhost" in where
 
 

@@ -31,7 +31,7 @@ def primary():
 )
 def test_mysql_is_left_for_another_server_only_if_it_cannot_write(primary, codes, kind, leaves):
     left = []
-    primary.dialer.failed = left.append
+    primary.failed = left.append
     for code in codes:
         assert type(primary.error(pymysql.OperationalError(code, "why"))) is kind
     assert len(left) == (len(codes) if leaves else 0)

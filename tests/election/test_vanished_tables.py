@@ -10,7 +10,7 @@ import pytest
 import otpy
 from otpy import Cron, MySQL, Postgres, cron
 from otpy._stores.tables import TABLES
-from otpy.cron._migrations import ADDED_TABLES
+from otpy.cron._tables import ADDED_TABLES
 from otpy.cron._urls import _database_at
 from otpy.election import in_database
 from otpy.horde._storage.table import COMPARE_INTERVAL, table_at

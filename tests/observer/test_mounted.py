@@ -128,7 +128,7 @@ def test_obs_02_a_trace_ends_though_its_page_closes_before_it_begins(monkeypatch
         page.cancel()
         await asyncio.wait({page})
 
-    monkeypatch.setattr(application, "Trace", Slow)
+    monkeypatch.setattr(application.actions, "Trace", Slow)
     asyncio.run(visit())
     go.set()
     assert closed.wait(60)

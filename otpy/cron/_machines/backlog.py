@@ -104,7 +104,6 @@ class Backlog:
                     yield name
 
     def heads(self, most: int) -> Iterator[str]:
-        """Yield up to ``most`` entries from the front of each line."""
         for line in self._lines.values():
             yield from islice(line, most)
 

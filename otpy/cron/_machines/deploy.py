@@ -27,7 +27,6 @@ class Crontab:
     jobs: frozenset[str] = frozenset()  # the jobs that it declares for stored entries
 
     def is_related(self, other: "Crontab") -> bool:
-        """Return whether two crontabs have an entry or a declared job in common."""
         return not (
             self.schedules.keys().isdisjoint(other.schedules) and self.jobs.isdisjoint(other.jobs)
         )
@@ -38,9 +37,7 @@ def in_force(own: Crontab, running: Iterable[Crontab]) -> dict[str, str]:
     found: dict[str, str] = {}
     for other in sorted(running, key=lambda one: one.arrived):
         if other.arrived > own.arrived:
-            found.update(
-                {name: one for name, one in other.schedules.items() if name in own.schedules}
-            )
+            found |= {name: one for name, one in other.schedules.items() if name in own.schedules}
     return {name: one for name, one in found.items() if one != own.schedules[name]}
 
 

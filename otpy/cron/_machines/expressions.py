@@ -16,7 +16,7 @@ import difflib
 import re
 from bisect import bisect_left, bisect_right
 from calendar import monthrange
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, time, timedelta, tzinfo
 from functools import lru_cache, partial
@@ -55,8 +55,6 @@ class BadExpression(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field of an expression."""
-
     name: str
     least: int
     most: int
@@ -64,7 +62,6 @@ class Field:
 
     @property
     def allowed(self) -> str:
-        """The values that the field takes, for errors."""
         named = f" or {self.names[0]} to {self.names[-1]}" if self.names else ""
         return f"{self.least} to {self.most}{named}"
 
@@ -81,8 +78,6 @@ PERIODS = dict(zip(FIELDS, ("minute", "hour", "day", "month", "year", "week"), s
 
 @dataclass(frozen=True, slots=True)
 class MonthDays:
-    """The days of a month that match the third field."""
-
     days: frozenset[int]
     last: bool = False  # L
     last_weekday: bool = False  # LW
@@ -176,7 +171,6 @@ class Expression:
         return None
 
     def _time_of_run(self, day: date, zone: tzinfo, number: int) -> datetime:
-        """Return the instant of a day's run, given its number within that day."""
         number, second = divmod(number, len(self.seconds))
         hour, minute = divmod(number, len(self.minutes))
         at = time(self.hours[hour], self.minutes[minute], self.seconds[second])
@@ -252,19 +246,32 @@ class Expression:
         )
 
     def days(self, year: int, month: int) -> tuple[int, ...]:
-        """Return the days of a month that the two day fields select."""
         return _matching_days(self.month_days, self.week_days, self.both_days, year, month)
 
     def explain(self) -> str:
         """Return the meaning in words."""
-        return _explained(self)
+        if len(self.hours) * len(self.minutes) * len(self.seconds) <= 6:
+            times = [
+                f"{hour:02}:{minute:02}" + (f":{second:02}" if self.seconds != (0,) else "")
+                for hour in self.hours
+                for minute in self.minutes
+                for second in self.seconds
+            ]
+            text = f"at {_listed(times)}"
+        else:
+            text = f"{_values(self.minutes, MINUTES)} of {_values(self.hours, HOURS)}"
+            if self.seconds != (0,):
+                text = f"{_values(self.seconds, SECONDS)} of {text}"
+        days = _explained_days(self)
+        if len(self.months) < 12:
+            days += f" in {_listed([_MONTHS[month - 1] for month in sorted(self.months)])}"
+        return f"{text}, {days}"
 
 
 @lru_cache(maxsize=1000)  # most entries of a crontab share their day fields
 def _matching_days(
     month_days: MonthDays, week_days: WeekDays, both: bool, year: int, month: int
 ) -> tuple[int, ...]:
-    """Return the days of a month on which both fields match, or one of them."""
     days = [date(year, month, day + 1) for day in range(monthrange(year, month)[1])]
     match = all if both else any
     return tuple(day.day for day in days if match((month_days.match(day), week_days.match(day))))
@@ -414,16 +421,13 @@ def _other_dialects(parts: list[str]) -> Iterator[str]:
         )
 
 
-def _nearest(name: str, names: Iterable[str]) -> str:
-    known = list(names)
+def _nearest(name: str, known: Sequence[str]) -> str:
     found = difflib.get_close_matches(name, known, 1, 0.3)
     return found[0] if found else ", ".join(known)
 
 
 @dataclass(slots=True)
 class _Reader:
-    """Reads one field."""
-
     field: Field
     text: str
     doubts: tuple[str, ...] = ()
@@ -500,7 +504,6 @@ class _Reader:
         return value
 
     def month_days(self) -> MonthDays:
-        """Return the days of the third field."""
         if self.text == "*":
             return EVERY_MONTH_DAY
         parts = {part.upper() for part in self.text.split(",")}
@@ -508,7 +511,6 @@ class _Reader:
         return MonthDays(frozenset(days), "L" in parts, "LW" in parts)
 
     def week_days(self) -> WeekDays:
-        """Return the days of the fifth field."""
         if self.text == "*":
             return EVERY_WEEK_DAY
         last: set[int] = set()
@@ -554,25 +556,6 @@ def _values(values: Sequence[int], field: Field) -> str:
     if len(values) > 2 and values[-1] - values[0] == len(values) - 1:
         return f"{unit}s {values[0]} to {values[-1]}"
     return f"{unit}{'s' * (len(values) > 1)} {_listed([str(value) for value in values])}"
-
-
-def _explained(of: Expression) -> str:
-    if len(of.hours) * len(of.minutes) * len(of.seconds) <= 6:
-        times = [
-            f"{hour:02}:{minute:02}" + (f":{second:02}" if of.seconds != (0,) else "")
-            for hour in of.hours
-            for minute in of.minutes
-            for second in of.seconds
-        ]
-        text = f"at {_listed(times)}"
-    else:
-        text = f"{_values(of.minutes, MINUTES)} of {_values(of.hours, HOURS)}"
-        if of.seconds != (0,):
-            text = f"{_values(of.seconds, SECONDS)} of {text}"
-    days = _explained_days(of)
-    if len(of.months) < 12:
-        days += f" in {_listed([_MONTHS[month - 1] for month in sorted(of.months)])}"
-    return f"{text}, {days}"
 
 
 def _explained_days(of: Expression) -> str:

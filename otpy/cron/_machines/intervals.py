@@ -54,14 +54,12 @@ class Interval:
         return following if following <= LATEST else None
 
     def last_until(self, until: datetime, since: datetime, zone: tzinfo = UTC) -> datetime | None:
-        """Return the last run after ``since`` and not after ``until``."""
         last = self.start
         if self.step is not None and until > last:
             last += (until - last) // self.step * self.step
         return last if since < last <= until else None
 
     def explain(self) -> str:
-        """Return in words when it runs."""
         if self.step is None:
             return f"once at {_time_text(self.start)}"
         parts = [f"{n} {UNITS[unit][0]}{'s' * (n > 1)}" for n, unit in _parts(self.step)]
@@ -73,7 +71,6 @@ Times = Expression | Interval
 
 
 def is_once(times: Times | None) -> bool:
-    """Return whether a schedule has a single run."""
     return isinstance(times, Interval) and times.step is None
 
 

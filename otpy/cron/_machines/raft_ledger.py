@@ -73,7 +73,6 @@ class RaftLedger(Machine[Tables]):
 
 
 def merge(rows: dict[Key, tuple[Any, ...]], changes: Changes) -> None:
-    """Apply changes to rows."""
     for key, row in changes.items():
         if row is None:
             rows.pop(key, None)

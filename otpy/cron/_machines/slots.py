@@ -126,7 +126,6 @@ def latest(
 def _last_of(
     expression: Times, zone: tzinfo, since: datetime, until: datetime, most: int
 ) -> list[datetime]:
-    """Return the last ``most`` slots of a time that has more."""
     found: list[datetime] = []
     at = until
     while len(found) < most:
@@ -158,7 +157,6 @@ def own_key(name: str, slot: str) -> str:
 
 
 def split_key(key: str) -> tuple[str, str]:
-    """Return the entry of a key, and its slot or ""."""
     name, _, slot = key.partition("\0")
     return name, slot
 
@@ -200,15 +198,12 @@ def room_under(limits: Iterable[Limit], room: Room) -> int:
 
 
 def take_room(limits: Iterable[Limit], room: dict[Limit, int]) -> None:
-    """Count one job towards its limits."""
     for limit in limits:
         room[limit] -= 1
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """The options of an entry that ``decide`` needs."""
-
     promise: Promise = "at_most_once"
     overlap: Overlap = "skip"
     queue: str = "default"
@@ -221,7 +216,6 @@ class Terms:
 
     @property
     def limits(self) -> tuple[Limit, ...]:
-        """The limits towards which the entry's jobs count."""
         return (self.queue,) if self.function is None else (self.queue, self.function)
 
     @property
@@ -290,19 +284,18 @@ class _Decisions:
     def decide(self, one: OpenSlot, terms: Terms) -> None:
         if one.is_undefined and not terms.is_removed:
             self.add(one, "fail", REPLACED_REASON)
-            return
-        if one.status == "lapsed" and (terms.promise == "at_most_once" or terms.is_removed):
+        elif one.status == "lapsed" and (terms.promise == "at_most_once" or terms.is_removed):
             self.add(one, "interrupt", DIED)
-            return
-        if terms.is_removed:
+        elif terms.is_removed:
             self.add(one, "skip", REMOVED_REASON)
-            return
-        if one.status == "lapsed" and one.attempt >= terms.max_attempts + MAX_NODE_DEATHS:
+        elif one.status == "lapsed" and one.attempt >= terms.max_attempts + MAX_NODE_DEATHS:
             self.add(one, "fail", f"its node died in each of {one.attempt} attempts")
-            return
-        if one.is_late:
+        elif one.is_late:
             self.add(one, "skip", "it was later than max_lateness")
-            return
+        else:
+            self.run_or_wait(one, terms)
+
+    def run_or_wait(self, one: OpenSlot, terms: Terms) -> None:
         overlaps = terms.overlap == "allow"
         if one.status == "new" and not (one.kept or overlaps):
             is_open = any(other.status == "silent" for other in self.running.get(one.name, ()))

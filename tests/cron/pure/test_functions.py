@@ -5,7 +5,7 @@ from functools import lru_cache, partial, wraps
 import pytest
 
 from otpy import GenServer, cron, gen_server
-from otpy.cron._functions import function_of
+from otpy.cron._limits import function_of
 
 
 def export(tenant=None, kind=None): ...
