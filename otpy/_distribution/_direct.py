@@ -19,17 +19,17 @@ import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from otpy._distribution import handshake
-from otpy._distribution.refusals import Refusals
-from otpy._distribution.serving import Serving
-from otpy._distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler
+from otpy._distribution.transport import MAX_FRAME, READ_TURN_TIME
 from otpy._runtime.logger import logger
-from otpy._runtime.ports import Clock
 from otpy._system import packet_sockets
-from otpy._system.polling import READABLE, WRITABLE, Poll
+from otpy._system.polling import READABLE, WRITABLE
 from otpy._system.sockets import NO_SIGPIPE, Ends
+
+if TYPE_CHECKING:
+    from otpy._distribution.zeromq import Wire, ZeroLink
 
 LOG = logger("otpy.mesh")
 SWITCH = b"X"
@@ -39,38 +39,6 @@ MAX_CALLERS = 16  # maximum connections to an offered socket that have not sent 
 GOODBYE_TIMEOUT = 0.25
 PEEK = int(socket.MSG_PEEK)
 NO_ROOM = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM)
-
-
-class Wire(Protocol):
-    """The part of ``zeromq.Wire`` that this module uses."""
-
-    clock: Clock
-    events: Poll
-    handler: Handler
-    handshake_timeout: float
-    refusals: Refusals
-    serving: Serving
-
-    def soon(self, job: Callable[[], None]) -> None: ...
-    def later(self, seconds: float, job: Callable[[], None]) -> None: ...
-    def poll_for(self, fd: int, events: int, work: Callable[[], Any]) -> None: ...
-    def poll_no_more(self, fd: int) -> None: ...
-    def read_link(self, link: Any) -> None: ...
-    def lose(self, link: Any) -> None: ...
-
-
-class Link(Protocol):
-    """The part of ``zeromq.ZeroLink`` that this module uses."""
-
-    address: str
-    lock: Any
-
-    @property
-    def wire(self) -> Wire: ...
-    def control(self, data: bytes) -> None: ...
-    def send_controls(self) -> None: ...
-    def push(self) -> None: ...
-    def switch_to(self, socket: Any) -> None: ...
 
 
 def _receive(sock: socket.socket) -> bytes | None:
@@ -86,7 +54,7 @@ def _receive(sock: socket.socket) -> bytes | None:
 class Listener:
     """Offers a Unix socket for a link, and listens until the peer connects or the offer expires."""
 
-    def __init__(self, link: Link, ends: Ends) -> None:
+    def __init__(self, link: "ZeroLink", ends: Ends) -> None:
         self.link, self.wire = link, link.wire
         self.offer = handshake.Offer(os.urandom(16).hex(), os.urandom(SECRET_BYTES), ends)
         self.sockets: list[socket.socket] = []  # the listening socket, then the accepted ones
@@ -145,7 +113,7 @@ class Listener:
 class Writer:
     """The sending end of a socket. ``send`` raises ``full`` if the socket cannot take a frame."""
 
-    def __init__(self, link: Link, sock: socket.socket, full: type[Exception]) -> None:
+    def __init__(self, link: "ZeroLink", sock: socket.socket, full: type[Exception]) -> None:
         self.link, self.wire, self.sock, self.full = link, link.wire, sock, full
         self.is_open = True
         self._send = packet_sockets.libc().send
@@ -200,7 +168,7 @@ class Writer:
 class Readers:
     """The receiving ends of a node's Unix sockets, which are read in turn, one frame at a time."""
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: "Wire") -> None:
         self.wire = wire
         self.sockets: dict[bytes, socket.socket] = {}  # by the id of the link
         # The ids of the links that have switched, by descriptor.

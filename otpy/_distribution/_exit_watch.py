@@ -4,16 +4,19 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
-from otpy._distribution._direct import Wire
 from otpy._system.exits import events_of, open_process, own_identity
 from otpy._system.polling import READABLE
+
+if TYPE_CHECKING:
+    from otpy._distribution.zeromq import Wire
 
 
 class KernelExitWatch:
     """The ``ExitWatch`` of a real node. It has one descriptor for each peer on this host."""
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: "Wire") -> None:
         self.wire = wire
         self.identity = own_identity()
         self.files: dict[str, int] = {}  # the descriptor of each watched OS process, by node name

@@ -7,6 +7,7 @@ directory instead, which only the commands and the observer read.
 
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from typing import Self
 
 from otpy._distribution._machines.dialing import Entry, merged
 from otpy._distribution.directory import UNLISTED, Directory, user_directories
@@ -20,21 +21,15 @@ class Unlisted:
     It never fails, because the node works without the entry, as on a read-only file system.
     """
 
-    def open(self, here: Here) -> "OpenUnlisted":
-        return OpenUnlisted(here.entry)
-
-
-class OpenUnlisted:
-    """The entry of one node."""
-
-    def __init__(self, me: Entry) -> None:
-        self.me = me
+    def open(self, here: Here) -> Self:
+        self.me = here.entry
         self.tables: list[Directory] = []
         for table in _directories(UNLISTED):
             # Adding can fail, for example if a node of another cluster has the same name.
             with suppress(OSError, NodeError):
-                table.add(me)
+                table.add(self.me)
                 self.tables.append(table)
+        return self
 
     def found(self) -> list[Entry]:
         """Return an empty list.

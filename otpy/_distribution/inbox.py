@@ -19,7 +19,7 @@ import gc
 import threading
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
@@ -31,6 +31,7 @@ from otpy._distribution.codec.unpacking import Unpacking
 from otpy._distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError, Growing, Whole
 from otpy._distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
 from otpy._distribution.reading import reading, signal_around
+from otpy._distribution.renaming import Renamer
 from otpy._distribution.transport import Transport
 from otpy._runtime._current import ends_caller
 from otpy._runtime.logger import logger
@@ -190,16 +191,6 @@ def _hand_in_unreadable(node: Node, peer: str, signal: Any) -> None:
     LOG.error("%s: %s of %s: %s", node.name, type(signal).__name__, peer, why)
 
 
-class NameRestorer(Protocol):
-    """Restores the original node name in a renamed node's own pids and references."""
-
-    def inward(self, held: Signal | Stream) -> None:
-        """Restore the name in a signal whose payload is still packed."""
-
-    def homeward(self, term: Any) -> Any:
-        """The pid or reference with the node name that it has on this node."""
-
-
 class DeferredSignal:
     """A signal that another thread reads."""
 
@@ -222,7 +213,7 @@ class DeferredSignal:
 class Large:
     """A large message that is being read."""
 
-    def __init__(self, whole: Whole, names: NameRestorer | None, shared: bool) -> None:
+    def __init__(self, whole: Whole, names: Renamer | None, shared: bool) -> None:
         first = whole.buffers[0]
         self.signal, at = signal_around(first, whole.last or first)
         if names is not None:
@@ -291,7 +282,7 @@ class Inbox:
     longest_backlog = 16 << 20  # bytes that may wait; above it, reading keeps up with the input
     last_steps = 200  # reading steps after the session's end, each of less than a millisecond
 
-    def __init__(self, node: Node, peer: str, wire: Transport, names: NameRestorer | None) -> None:
+    def __init__(self, node: Node, peer: str, wire: Transport, names: Renamer | None) -> None:
         self.node = node
         self.peer = peer
         self.wire = wire

@@ -65,30 +65,6 @@ class Network:
         self.rates: dict[str, float] = {}  # speed of a node's clock relative to the network's
         self._thread: threading.Thread | None = None
 
-    def transport(self, handler: Handler) -> "MemoryTransport":
-        """The connections of one node."""
-        return MemoryTransport(self, handler)
-
-    # The directory.
-
-    def add(self, entry: Entry) -> None:
-        """Enter a node. Raises ``NodeNameTaken``."""
-        held = self.entries.setdefault(entry.name, entry)
-        if held != entry:
-            raise NodeNameTaken(f"{entry.name} runs already, on port {held.port}")
-
-    def remove(self, entry: Entry) -> None:
-        """Take a node out if the entry is still its own."""
-        if self.entries.get(entry.name) == entry:
-            del self.entries[entry.name]
-
-    def get(self, name: str) -> Entry | None:
-        return self.entries.get(name)
-
-    def all(self) -> list[Entry]:
-        """Every node, by name."""
-        return [self.entries[name] for name in sorted(self.entries)]
-
     # Faults.
 
     def partition(self, left: Iterable[str], right: Iterable[str]) -> Cut:
@@ -231,27 +207,29 @@ class NetworkFinding:
     """The discovery of one node: it finds the nodes in the network's directory."""
 
     def __init__(self, network: Network) -> None:
-        self.network = network
+        self.entries = network.entries
         self.me: Entry | None = None
         self.polling = True
 
     def open(self, here: Entry, incarnation: Creation, wire: Transport, on_found: OnFound) -> None:
         """Enter the node, and report all nodes at every tick. Raises ``NodeNameTaken``."""
-        self.network.add(here)
+        held = self.entries.setdefault(here.name, here)
+        if held != here:
+            raise NodeNameTaken(f"{here.name} runs already, on port {held.port}")
         self.me = here
 
         def poll() -> None:
             if self.polling:
                 wire.later(POLL_INTERVAL, poll)
-                on_found(self.network.all())
+                on_found(self.first(0.0))
 
         wire.soon(poll)
 
     def get(self, name: str) -> Entry | None:
-        return self.network.get(name)
+        return self.entries.get(name)
 
     def first(self, seconds: float) -> list[Entry]:
-        return self.network.all()
+        return [self.entries[name] for name in sorted(self.entries)]
 
     def set_name(self, address: str, name: str | None) -> None:
         """Do nothing, because the network knows the names of its nodes."""
@@ -260,8 +238,8 @@ class NetworkFinding:
         self.polling = False
 
     def close(self) -> None:
-        if self.me is not None:
-            self.network.remove(self.me)
+        if self.me is not None and self.entries.get(self.me.name) == self.me:
+            del self.entries[self.me.name]
 
 
 class MemoryLink:
@@ -277,16 +255,12 @@ class MemoryLink:
         self.rid = rid
         self.far = self.network.listening.get(address)
         self.far_name = self.far.name if self.far is not None else ""
+        self.accepted = False
         self.outbox = Outbox(lock)
         self.ready = self.flushing = False
         self.open = True
         self.lost = False  # true once the connection is broken
         self.last = self.last_back = 0.0  # arrival time of the latest frame in each direction
-
-    @property
-    def accepted(self) -> bool:
-        """True if a node listens at the address, and no cut is in the way."""
-        return self.far is not None
 
     def control(self, data: bytes) -> None:
         far = self.far
@@ -372,6 +346,8 @@ class MemoryExitWatch:
 class MemoryTransport:
     """The connections of one node."""
 
+    readers: None = None  # a simulation has no sockets
+
     def __init__(self, network: Network, handler: Handler) -> None:
         self.network = network
         self.handler = handler
@@ -381,11 +357,6 @@ class MemoryTransport:
         self.paused = False
         self.incoming: dict[bytes, MemoryLink] = {}
         self.exit_watch = MemoryExitWatch()
-
-    @property
-    def readers(self) -> None:
-        """None, because a simulation has no sockets."""
-        return None
 
     def bind(self, host: str, port: int) -> int:
         if port == 0:
@@ -453,6 +424,7 @@ class MemoryTransport:
             if cut is None or not cut.silent:  # a silent cut reports no failure
                 self.later(network.delay(), link.broken)
         else:
+            link.accepted = True
             far.incoming[link.rid] = link
         return link
 

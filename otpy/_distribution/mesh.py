@@ -16,13 +16,13 @@ import os
 from collections.abc import Callable
 from functools import partial
 from queue import Empty, SimpleQueue
+from typing import TYPE_CHECKING
 
 from otpy import __version__
 from otpy._distribution import handshake
 from otpy._distribution._exits import Exits
-from otpy._distribution._listing import Listing
 from otpy._distribution._machines.base_names import Named, short_name
-from otpy._distribution._machines.dialing import AutoConnect, AutoConnecting, Dialing, Entry, tcp
+from otpy._distribution._machines.dialing import AutoConnecting, Dialing, Entry, tcp
 from otpy._distribution._machines.handshake_queue import HandshakeQueue
 from otpy._distribution._outages import Outages
 from otpy._distribution._releases import Releases
@@ -31,14 +31,16 @@ from otpy._distribution.connection import Connection
 from otpy._distribution.membership import Membership
 from otpy._distribution.renaming import latest_incarnation, routing_of
 from otpy._distribution.strategies import Finding
-from otpy._distribution.transport import Handler, Link, Timings, Transport
+from otpy._distribution.transport import Handler, Link, Transport
 from otpy._runtime.connections import is_of
 from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy._runtime.ports import NodeType
 from otpy._runtime.remote_limits import HAS_LIMITS
-from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.signals import Signal
+
+if TYPE_CHECKING:
+    from otpy._distribution.start import MeshOptions
 
 LOG = logger("otpy.mesh")
 # Fractions of net_ticktime: between ticks, between checks of the sessions, and of silence. The
@@ -52,45 +54,36 @@ class Mesh:
     def __init__(
         self,
         node: Node,
-        host: str,
-        discovery: Finding,
-        tick: float,
-        transport: Callable[[Handler], Transport],
+        options: "MeshOptions",
         announced: str,
-        auto_connect: AutoConnect,
-        timings: Timings,
-        *,
-        hidden: bool = False,
-        inspects: bool = False,
-        serves: bool = False,
-        prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
-        base_name: str | None = None,
-        logs_outages: bool = False,
-        listing: Listing | None = None,
+        discovery: Finding,
+        transport: Callable[[Handler], Transport],
     ) -> None:
         self.node = node
-        self.named = Named(node.name, base_name or short_name(node.name))
-        self.host = host
+        self.named = Named(node.name, options.base_name or short_name(node.name))
+        self.host = options.host or ""
         self.announced = announced  # the host for other nodes, which cannot connect to "0.0.0.0"
         self.port = 0
         self.discovery = discovery
-        self.listing = listing  # the same object as ``discovery``, if the nodes are in a table
-        self.dialing = Dialing(node.name, dial_again=timings.dial_again)
-        self.auto = AutoConnecting(auto_connect)
-        self.handshakes = HandshakeQueue(timings.handshakes)
-        self.tick = tick
-        self.timings = timings
-        self.hidden = hidden
+        self.listing = options.listing  # the same as ``discovery``, if the nodes are in a table
+        self.timings = options.timings
+        self.dialing = Dialing(node.name, dial_again=self.timings.dial_again)
+        self.auto = AutoConnecting(options.auto_connect)
+        self.handshakes = HandshakeQueue(self.timings.handshakes)
+        self.tick = options.net_ticktime
+        self.hidden = options.hidden
         # True if this node only inspects others. They then log its connection at debug level.
-        self.inspects = inspects
-        self.serves = serves  # true if this node was started as a service, not by ``start_node``
+        self.inspects = options.inspects
+        self.serves = options.is_service
         self.connections: dict[str, Connection] = {}  # with all nodes that this one knows, by name
         self.connected: dict[str, Connection] = {}  # those whose session is up
         self.by_rid: dict[bytes, Connection] = {}  # by the id of the other node's link
         self.refused: dict[str, None] = {}  # the nodes that were cut off
         self.turned_away: dict[str, str] = {}  # the reason last logged for refusing a node's hello
         self.releases = Releases(self)
-        self.outages = Outages(self) if logs_outages else None
+        # An in-memory network needs no warnings, because only tests disconnect it. If the nodes are
+        # in a table, the listing reports unreachable nodes itself.
+        self.outages = Outages(self) if options.network is None and self.listing is None else None
         self.stopped = False
         self.checked_at = float("inf")  # when ``_check_silence`` last ran
         self.wire = transport(self)
@@ -100,8 +93,8 @@ class Mesh:
         self.send_now, self.when_free = self.routing.send_now, self.routing.when_free
         # A node that does not connect by itself takes no part, because it would look like half of
         # a broken pair.
-        takes_part = prevent_overlapping_partitions and auto_connect == "always"
-        self.membership = Membership(self, tick / 2 if takes_part else None)
+        takes_part = options.prevent_overlapping_partitions and options.auto_connect == "always"
+        self.membership = Membership(self, self.tick / 2 if takes_part else None)
         self.exits = Exits(self)
         self.views = self.membership.views.ask
 

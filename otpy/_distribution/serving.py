@@ -15,11 +15,14 @@ gets the messages waits at the sockets itself:
 """
 
 import threading
-from typing import Any, Protocol
+from typing import TYPE_CHECKING
 
 from otpy._runtime._current import THREAD
 from otpy._runtime._wakeups import WakeupLock
 from otpy._runtime.scheduler import Poller, Scheduler, WakeupPoller
+
+if TYPE_CHECKING:
+    from otpy._distribution.zeromq import Wire
 
 GUEST_IDLE_TIMEOUT = 0.01  # seconds without a message until the guest gives the sockets back
 # If green processes keep their scheduler from serving the sockets for this many seconds, the
@@ -27,27 +30,10 @@ GUEST_IDLE_TIMEOUT = 0.01  # seconds without a message until the guest gives the
 MAX_UNSERVED_TIME = 0.002
 
 
-class Sockets(Protocol):
-    """The sockets of a node: see ``zeromq.py``."""
-
-    def has_work(self) -> bool:
-        """Return whether something can be done without waiting for an event."""
-        ...
-
-    def poll(self, seconds: float) -> Any:
-        """Wait for events, and return them."""
-
-    def serve(self, events: Any) -> None:
-        """Read and send what the events and the queued jobs ask for."""
-
-    def wake(self) -> None:
-        """End ``poll``, from any thread."""
-
-
 class Serving:
     """The right to serve the sockets, which one thread has at a time."""
 
-    def __init__(self, sockets: Sockets, host: Scheduler, guest: Scheduler | None) -> None:
+    def __init__(self, sockets: "Wire", host: Scheduler, guest: Scheduler | None) -> None:
         self.sockets = sockets
         self.lock = threading.Lock()  # held by the thread that waits at the sockets or reads them
         self.host = SchedulerPoller(self, host)

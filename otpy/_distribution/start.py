@@ -26,7 +26,7 @@ from otpy._distribution.cookie import (
     stored_cookie,
 )
 from otpy._distribution.discovery_thread import DiscoveryThread, check_strategies
-from otpy._distribution.memory import Network, NetworkFinding
+from otpy._distribution.memory import MemoryTransport, Network, NetworkFinding
 from otpy._distribution.mesh import Mesh
 from otpy._distribution.strategies import Finding, LocalDirectory, Opens, Strategy
 from otpy._distribution.transport import Handler, Timings, Transport
@@ -48,7 +48,7 @@ class OtherNodes:
 
     __slots__ = ()
 
-    def make_mesh(self, *args: Any, **options: Any) -> Mesh:
+    def make_mesh(self, *args: Any) -> Mesh:
         """Return a mesh that also reaches these nodes. The arguments are those of ``Mesh``."""
         raise NotImplementedError
 
@@ -88,7 +88,14 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
 
         Raises ``BadArgument``, and ``NodeError`` for a name without a usable host.
         """
-        _check(self.host, self.port, self.cookie, self.net_ticktime)
+        if self.host is not None and not (isinstance(self.host, str) and self.host.strip()):
+            raise BadArgument(
+                f"host={shown(self.host)}; expected an address or a name of this machine"
+            )
+        check_port("port", self.port, 0)
+        if self.cookie is not None:
+            check_cookie(self.cookie)
+        check_ticktime(self.net_ticktime)
         check_flag("hidden", self.hidden)
         if not isinstance(self.beam, OtherNodes | None):
             raise BadArgument(f"beam= is of type {type_name(self.beam)}; expected Beam(cookie=...)")
@@ -96,7 +103,7 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
         if self.auto_connect not in get_args(AutoConnect):
             expected = ", ".join(get_args(AutoConnect))
             raise BadArgument(f"auto_connect={shown(self.auto_connect)}; expected {expected}")
-        strategies = _strategies(self.discovery, self.directory, self.network)
+        strategies = self._strategies()
         host = name.split("@")[1] if self.host is None else bare(self.host)
         if self.network is None:
             _check_host(NodeError, f"the node's name {shown(name)}", name.split("@")[1])
@@ -109,6 +116,19 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
             discovery=None if self.network is not None else strategies,
             refused=_refused(self.refused),
         )
+
+    def _strategies(self) -> Sequence[Strategy | Opens]:
+        if self.discovery is None:
+            return [LocalDirectory(self.directory)]
+        if self.network is not None:
+            raise BadArgument(
+                "discovery= and network=: the nodes of a network find each other in it"
+            )
+        if self.directory is not None:
+            raise BadArgument(
+                "discovery= and directory=: give discovery=[LocalDirectory(directory), ...]"
+            )
+        return check_strategies(self.discovery)
 
 
 def start_mesh(
@@ -146,7 +166,6 @@ def start_mesh(
     Raises ``BadArgument``, ``AddressInUse``, ``NodeNameTaken`` and ``WeakCookie``. Raises
     ``NodeError`` if the node cannot listen on its address, read its cookie or open 24 more files.
     """
-    net_ticktime = in_seconds(net_ticktime)
     options = MeshOptions(
         network=network,
         host=host,
@@ -154,7 +173,7 @@ def start_mesh(
         cookie=cookie,
         directory=directory,
         discovery=discovery,
-        net_ticktime=net_ticktime,
+        net_ticktime=in_seconds(net_ticktime),
         auto_connect=auto_connect,
         refused=refused,
         hidden=hidden,
@@ -191,11 +210,12 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
     finding: Finding
     transport: Callable[[Handler], Transport]
     if options.network is not None:
-        host = announced  # a node in memory has a single address
-        finding, transport = NetworkFinding(options.network), options.network.transport
-    elif options.listing is not None:
+        finding = NetworkFinding(options.network)
+        transport = partial(MemoryTransport, options.network)
+        options = replace(options, host=announced)  # a node in memory has a single address
+    elif (listing := options.listing) is not None:
         check_strength(options.cookie or "", host)
-        finding, transport = options.listing, _sockets(node, options, options.listing.secret)
+        finding, transport = listing, _sockets(node, options, [lambda: listing.secret])
     else:
         secret = stored_cookie() if options.cookie is None else options.cookie
         check_strength(secret, host)
@@ -203,7 +223,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
         if not (options.hidden or any(isinstance(one, LocalDirectory) for one in strategies)):
             strategies.append(Unlisted())
         finding = DiscoveryThread(strategies, secret, node.clock)
-        transport = _sockets(node, options, *_keys_of(secret))
+        transport = _sockets(node, options, _keys_of(secret))
     kind = Mesh if options.beam is None else options.beam.make_mesh
     opened: list[Transport] = []
 
@@ -212,25 +232,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
         return opened[0]
 
     try:
-        mesh = kind(
-            node,
-            host,
-            finding,
-            options.net_ticktime,
-            open_transport,
-            announced,
-            options.auto_connect,
-            options.timings,
-            hidden=options.hidden,
-            inspects=options.inspects,
-            serves=options.is_service,
-            prevent_overlapping_partitions=options.prevent_overlapping_partitions,
-            base_name=options.base_name,
-            # An in-memory network needs no warnings, because only tests disconnect it. If the
-            # nodes are in a table, the listing reports unreachable nodes itself.
-            logs_outages=options.network is None and options.listing is None,
-            listing=options.listing,
-        )
+        mesh = kind(node, options, announced, finding, open_transport)
         if options.listing is not None:
             options.listing.mesh = mesh
         mesh.refused.update(dict.fromkeys(options.refused))
@@ -269,12 +271,7 @@ def _is_all(host: str) -> bool:
         return host == "*"  # ZeroMQ's notation
 
 
-def _check(host: object, port: object, cookie: object, tick: object) -> None:
-    if host is not None and not (isinstance(host, str) and host.strip()):
-        raise BadArgument(f"host={shown(host)}; expected an address or a name of this machine")
-    check_port("port", port, 0)
-    if cookie is not None:
-        check_cookie(cookie)
+def check_ticktime(tick: object) -> None:
     if isinstance(tick, bool) or not isinstance(tick, (int, float)) or not 0 < tick <= MAX_TICK:
         raise BadArgument(
             f"net_ticktime={shown(tick)}; expected seconds, above 0 and at most {MAX_TICK}"
@@ -302,48 +299,20 @@ def _refused(names: Any) -> list[str]:
     return given
 
 
-def _strategies(
-    discovery: Sequence[Strategy | Opens] | None,
-    directory: str | Path | None,
-    network: Network | None,
-) -> Sequence[Strategy | Opens]:
-    if discovery is None:
-        return [LocalDirectory(directory)]
-    if network is not None:
-        raise BadArgument("discovery= and network=: the nodes of a network find each other in it")
-    if directory is not None:
-        raise BadArgument(
-            "discovery= and directory=: give discovery=[LocalDirectory(directory), ...]"
-        )
-    return check_strategies(discovery)
-
-
-def _keys_of(cookie: str) -> tuple[bytes, list[Callable[[], bytes]]]:
-    """Return a cookie's secret key, and functions that derive the keys of its other spellings."""
+def _keys_of(cookie: str) -> list[Callable[[], bytes]]:
+    """Return a function for each spelling of a cookie that derives its secret key."""
     # Deriving the key takes longer than the rest of the node's start. It releases the GIL, so it
     # runs on a thread during the import below.
     deriving = Thread(target=secret_key, args=(cookie,), name="otpy-key", daemon=True)
     start_thread(deriving)
     import_module("otpy._distribution.zeromq")  # this takes 30 ms
     deriving.join()
-    key, *others = [partial(secret_key, spelling) for spelling in spellings(cookie)]
-    return key(), [*others]
+    return [partial(secret_key, spelling) for spelling in spellings(cookie)]
 
 
 def _sockets(
-    node: Node, options: MeshOptions, key: bytes, others: Sequence[Callable[[], bytes]] = ()
+    node: Node, options: MeshOptions, keys: Sequence[Callable[[], bytes]]
 ) -> Callable[[Handler], Transport]:
     from otpy._distribution.zeromq import Wire
 
-    return partial(
-        Wire,
-        key,
-        node.cluster,
-        node.clock,
-        tick=options.net_ticktime,
-        timings=options.timings,
-        others=others,
-        guest=node.user,
-        listing=options.listing,
-        seeks_port=options.seeks_port,
-    )
+    return partial(Wire, node, options, keys)

@@ -25,28 +25,13 @@ class NoNetlink(NodeError):
 class Link(Protocol):
     """An outgoing connection. It never reconnects, and it is closed once."""
 
-    @property
-    def rid(self) -> bytes:
-        """The id by which the other node knows the connection; new for each connection."""
-        ...
+    rid: bytes  # the id by which the other node knows the connection; new for each connection
+    refused: bool  # true if the other host refused the connection, because no program listens there
+    accepted: bool  # true once the other host has accepted the connection, before any handshake
+    outbox: "Outbox"  # the signals, sent once the session is up; call ``Transport.push`` after use
 
     def control(self, data: bytes) -> None:
         """Send one control frame, before the queued signals."""
-
-    @property
-    def refused(self) -> bool:
-        """True if the other host refused the connection, because no program listens there."""
-        ...
-
-    @property
-    def accepted(self) -> bool:
-        """True once the other host has accepted the connection, before any handshake."""
-        ...
-
-    @property
-    def outbox(self) -> "Outbox":
-        """The queue of signals, sent once the session is up. Call ``Transport.push`` after use."""
-        ...
 
     def send_first(self, data: bytes) -> bool:
         """Send one small signal now if nothing is queued; return whether it was sent.

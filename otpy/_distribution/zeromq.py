@@ -44,7 +44,7 @@ from importlib import import_module
 from math import ceil, inf
 from struct import Struct
 from threading import get_ident
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
 import zmq
@@ -53,17 +53,16 @@ from zmq.utils import z85
 
 from otpy._distribution import _direct, libzmq
 from otpy._distribution._exit_watch import KernelExitWatch
-from otpy._distribution._listing import KEY_REFUSED, Listing
+from otpy._distribution._listing import KEY_REFUSED
 from otpy._distribution._machines.dialing import MAX_PORT, tcp
 from otpy._distribution.fragments import PIECE_BYTES
 from otpy._distribution.outbox import Outbox, OutboxLock
 from otpy._distribution.refusals import Refusals
 from otpy._distribution.serving import Serving
-from otpy._distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, NoNetlink, Timings
+from otpy._distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, NoNetlink
 from otpy._runtime._current import THREAD, ends_caller
 from otpy._runtime.logger import logger
-from otpy._runtime.ports import Clock
-from otpy._runtime.scheduler import Scheduler
+from otpy._runtime.node import Node
 from otpy._runtime.signal_handlers import MAIN_THREAD, finish_first
 from otpy._system import packet_sockets
 from otpy._system.interfaces import fatal_listing_error
@@ -72,6 +71,9 @@ from otpy._system.polling import READABLE, Waker, new_poll
 from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
 from otpy._system.thread_locks import RLock
 from otpy.terms.errors import AddressInUse, NodeError
+
+if TYPE_CHECKING:
+    from otpy._distribution.start import MeshOptions
 
 # Relies on internals of CPython: ``RLock._is_owned``. Without that method, sends raise
 # AttributeError. Check with tests/runtime/test_destructors.py and tests/distribution/test_mesh.py.
@@ -477,31 +479,21 @@ class Wire:
 
     def __init__(
         self,
-        secret: bytes,
-        sched: Scheduler,
-        clock: Clock,
+        node: Node,
+        options: "MeshOptions",
+        keys: Sequence[Callable[[], bytes]],
         handler: Handler,
-        tick: float,
-        timings: Timings,
-        others: Sequence[Callable[[], bytes]] = (),
-        guest: Scheduler | None = None,
-        listing: Listing | None = None,
-        seeks_port: bool = False,
     ) -> None:
-        """``others`` derive the secrets of nodes that have the cookie in another spelling.
-
-        ``sched`` serves the sockets, and so does ``guest`` at times: see ``serving.py``. With
-        ``seeks_port``, ``bind`` takes the first free port from the given one on.
-        """
-        self.listing = listing
-        self.seeks_port = seeks_port
-        self.sched = sched
-        self.serving = Serving(self, sched, guest)
-        self.clock = clock
+        """``keys`` derive the node's secret, and then those of the cookie's other spellings."""
+        self.listing = options.listing
+        self.seeks_port = options.seeks_port
+        self.sched = node.cluster
+        self.serving = Serving(self, node.cluster, node.user)
+        self.clock = node.clock
         self.handler = handler
-        self.tick = tick
-        self.handshake_timeout = timings.handshake_timeout
-        self.keys: list[Callable[[], bytes]] = [lambda: secret, *others]
+        self.tick = options.net_ticktime
+        self.handshake_timeout = options.timings.handshake_timeout
+        self.keys = keys
         self.pairs: dict[int, tuple[bytes, bytes]] = {}
         self.public = self.pair(0)[1]
         self.events = new_poll()
@@ -515,7 +507,7 @@ class Wire:
         self.sequence = 0
         self.dirty: dict[ZeroLink, None] = {}
         self.port = 0
-        self.refusals = Refusals(self.later, timings.refusal_pause, handler.on_refusal)
+        self.refusals = Refusals(self.later, options.timings.refusal_pause, handler.on_refusal)
         self.readers = _direct.Readers(self)
         self.exit_watch = KernelExitWatch(self)
         self._begun = self._over = False
@@ -749,6 +741,7 @@ class Wire:
         self.unread.append(self.read_router)
 
     def has_work(self) -> bool:
+        """Return whether something can be done without waiting for an event."""
         if self.unread or self.jobs:
             return True
         return bool(self.dirty and any(link.ready for link in list(self.dirty)))

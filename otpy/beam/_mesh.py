@@ -470,8 +470,8 @@ class Beams:
 class MeshWithBeams(Mesh):
     """A mesh whose node is also connected with BEAM nodes."""
 
-    def __init__(self, *args: Any, beam: Beam, **options: Any) -> None:
-        super().__init__(*args, **options)
+    def __init__(self, beam: Beam, *args: Any) -> None:
+        super().__init__(*args)
         self.beams = Beams(self, beam)
         self._route = self.route
         self.route = self._route_either

@@ -4,8 +4,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from otpy._distribution._machines.dialing import check_port
 from otpy._distribution.mesh import Mesh
-from otpy._distribution.start import OtherNodes
+from otpy._distribution.start import OtherNodes, check_ticktime
 from otpy._runtime.arguments import check_flag, store_seconds
 from otpy.beam._functions import Published
 from otpy.beam._tls import Tls
@@ -76,17 +77,11 @@ class Beam(OtherNodes):
         cookie: object = self.cookie
         if not isinstance(cookie, str) or not 0 < len(cookie) <= 255 or not cookie.isascii():
             raise BadArgument("Beam(cookie=...): expected 1 to 255 ASCII characters")
-        if self.epmd_port is not None and not (
-            is_whole(self.epmd_port, 1) and self.epmd_port < 1 << 16
-        ):
-            raise BadArgument(f"epmd_port={shown(self.epmd_port)}; expected an int from 1 to 65535")
+        if self.epmd_port is not None:
+            check_port("epmd_port", self.epmd_port)
         ports_of(self.port)
         store_seconds(self, "net_ticktime")
-        tick: Any = self.net_ticktime
-        if isinstance(tick, bool) or not isinstance(tick, (int, float)) or not 0 < tick <= 3600:
-            raise BadArgument(
-                f"net_ticktime={shown(tick)}; expected seconds, above 0, at most 3600"
-            )
+        check_ticktime(self.net_ticktime)
         if not is_whole(self.max_message, LEAST_LIMIT):
             raise BadArgument(
                 f"max_message={shown(self.max_message)}; expected bytes, at least {LEAST_LIMIT}"
@@ -102,11 +97,11 @@ class Beam(OtherNodes):
             raise BadArgument("allow_plain_tcp= and tls=: expected one of them")
         Published(self.functions)
 
-    def make_mesh(self, *args: Any, **options: Any) -> Mesh:
+    def make_mesh(self, *args: Any) -> Mesh:
         """Return the mesh of a node that has these options. ``start_node`` calls this."""
         from otpy.beam._mesh import MeshWithBeams  # that module imports this one
 
-        return MeshWithBeams(*args, beam=self, **options)
+        return MeshWithBeams(self, *args)
 
 
 def ports_of(port: object) -> range:
