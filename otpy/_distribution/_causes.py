@@ -8,7 +8,7 @@ import socket
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from otpy._distribution._machines.base_names import short_name
-from otpy._distribution._machines.dialing import Entry, Failure, tcp
+from otpy._distribution._machines.dialing import Entry, Failure, parsed_address, tcp
 from otpy._system.sockets import source_address
 
 Address = IPv4Address | IPv6Address
@@ -38,7 +38,7 @@ class Listener:
         A loopback address of the same IP version is not an alias, because it may belong to another
         node.
         """
-        address = _parsed(entry.host)
+        address = parsed_address(entry.host)
         if address is None or entry.host == self.entry.host or _role(entry) not in self._roles:
             return False
         return (not address.is_loopback or self._has_other_version(address)) and _is_local(address)
@@ -54,7 +54,7 @@ class Listener:
         """
         if entry in self._aliases:
             return True
-        address = _parsed(entry.host)
+        address = parsed_address(entry.host)
         if address is None or not self._has_other_version(address):
             return False
         return any(ip_address(one.host).version == address.version for one in self._aliases)
@@ -100,13 +100,13 @@ def _own_loopback(me: Listener) -> str | None:
     """Return why other machines cannot reach this node, if that is because of loopback."""
     remedy = "give this node its machine's address in the network with --host or host="
     if me.address is not None and me.address.is_loopback:
-        if _parsed(me.host) is None and me.host != "localhost":
+        if parsed_address(me.host) is None and me.host != "localhost":
             return (
                 f"Other machines cannot reach this node, because its host name {me.host} resolves "
                 f"to a loopback address. Correct that in /etc/hosts, or {remedy}."
             )
         return f"Other machines cannot reach this node, because it listens on loopback; {remedy}."
-    announced = _parsed(me.entry.host)
+    announced = parsed_address(me.entry.host)
     if me.entry.host == "localhost" or (announced is not None and announced.is_loopback):
         return (
             "Other machines cannot reach this node, because its name gives them the loopback "
@@ -117,7 +117,7 @@ def _own_loopback(me: Listener) -> str | None:
 
 def misleading_name(host: str, peer_hosts: list[str]) -> str | None:
     """Return the cause if a node listens on loopback by accident, and a peer has another host."""
-    if _parsed(host) is not None or host == "localhost" or not _is_loopback(host):
+    if parsed_address(host) is not None or host == "localhost" or not _is_loopback(host):
         return None
     if all(map(_is_loopback, peer_hosts)):
         return None
@@ -134,7 +134,7 @@ def _is_loopback(host: str) -> bool:
 
 def _is_wrongly_loopback(host: str, address: Address | None) -> bool:
     """Return whether a name other than localhost or this machine's own resolves to loopback."""
-    is_name = _parsed(host) is None and host not in ("localhost", socket.gethostname())
+    is_name = parsed_address(host) is None and host not in ("localhost", socket.gethostname())
     return is_name and address is not None and address.is_loopback
 
 
@@ -144,19 +144,12 @@ def _role(entry: Entry) -> tuple[str, int]:
 
 def _shown(host: str, port: int, address: Address | None = None) -> str:
     text = tcp(host, port).removeprefix("tcp://")
-    return text if address is None or _parsed(host) is not None else f"{text} ({address})"
-
-
-def _parsed(host: str) -> Address | None:
-    try:
-        return ip_address(host)
-    except ValueError:
-        return None
+    return text if address is None or parsed_address(host) is not None else f"{text} ({address})"
 
 
 def _resolved(host: str) -> Address | None:
     """Resolve a host as a node does, preferring IPv4. Return None if the lookup fails."""
-    if (address := _parsed(host)) is not None:
+    if (address := parsed_address(host)) is not None:
         return address
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
@@ -174,6 +167,6 @@ def _is_local(address: Address) -> bool:
     if address.is_loopback:
         return True
     try:
-        return _parsed(source_address(str(address))) == address
+        return parsed_address(source_address(str(address))) == address
     except OSError:
         return False

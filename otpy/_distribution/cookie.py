@@ -8,13 +8,13 @@ its own key therefore tries the keys of the other ``spellings``.
 
 import codecs
 import hashlib
-import ipaddress
 import secrets
 import unicodedata
 from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
+from otpy._distribution._machines.dialing import parsed_address
 from otpy._runtime.arguments import typed_path
 from otpy._system.files import DISK_ERRORS, make_folder, when_free, write_new
 from otpy._system.users import is_open_to_others
@@ -84,13 +84,9 @@ def check_cookie(cookie: object) -> None:
 
 def check_strength(cookie: str, host: str) -> None:
     """Raise ``WeakCookie`` if a short cookie would protect more than loopback."""
-    if len(cookie) >= MIN_LENGTH:
-        return
-    try:
-        local = ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        local = host == "localhost"
-    if not local:
+    address = parsed_address(host)
+    is_local = host == "localhost" if address is None else address.is_loopback
+    if len(cookie) < MIN_LENGTH and not is_local:
         raise WeakCookie(
             f"the cookie has {len(cookie)} characters and the node would listen on {host}; "
             f"beyond loopback it needs at least {MIN_LENGTH}. Make one with: {MAKE_COOKIE}"
@@ -119,21 +115,14 @@ def cookie_of(environment: Mapping[str, str]) -> str | None:
     given = environment[source]
     try:
         if source == "OTPY_COOKIE_FILE":
-            return cookie_in(typed_path(given))
+            path = typed_path(given)  # such as a mounted secret, whose owner decides who reads it
+            return plain(_text(path, path.read_bytes()))
         check_cookie(given)
         return given
     except OSError as error:
         raise BadArgument(f"{source}={trimmed(given)}: {error.strerror}") from None
     except (BadArgument, NodeError, ValueError) as error:
         raise BadArgument(f"{source}: {error}") from None
-
-
-def cookie_in(path: Path) -> str:
-    """The cookie in a file that somebody else manages, such as a mounted secret.
-
-    Others may read it: that is decided where the file is made. Raises ``OSError``, ``NodeError``.
-    """
-    return plain(_text(path, path.read_bytes()))
 
 
 def _text(path: Path, data: bytes) -> str:

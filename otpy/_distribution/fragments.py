@@ -73,7 +73,7 @@ class Growing:
         return self._bytes
 
 
-def join(chunks: list[bytes]) -> bytes:
+def join[Chunk: bytes | memoryview](chunks: list[Chunk]) -> bytes:
     """Join the chunks and empty the list.
 
     A long result is copied in steps, so that other threads run in between.
@@ -86,22 +86,15 @@ def join(chunks: list[bytes]) -> bytes:
     growing = Growing(size)
     chunks.reverse()
     while chunks:
-        _add_in_steps(growing, memoryview(chunks.pop()))
+        chunk = memoryview(chunks.pop())
+        for start in range(0, len(chunk), JOINED_AT_ONCE):
+            growing.add(chunk[start : start + JOINED_AT_ONCE])
     return growing.get()
 
 
 def copied(memory: memoryview) -> bytes:
-    """Return a copy of a buffer. A long one is copied in steps, as by ``join``."""
-    if len(memory) < JOINED_AT_ONCE:
-        return bytes(memory)
-    growing = Growing(len(memory))
-    _add_in_steps(growing, memory)
-    return growing.get()
-
-
-def _add_in_steps(growing: Growing, memory: memoryview) -> None:
-    for start in range(0, len(memory), JOINED_AT_ONCE):
-        growing.add(memory[start : start + JOINED_AT_ONCE])
+    """Return a copy of a buffer. A long one is copied in steps."""
+    return join([memory])
 
 
 class Passing:

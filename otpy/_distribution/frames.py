@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from otpy._distribution.codec import SIMPLE, Unreadable, decoding, open_payload, refusal
+from otpy._distribution.codec import SIMPLE, decoding, open_payload, refusal
 from otpy._distribution.codec.format import (
     MIN_SEPARATE_BYTES,
     PLAIN,
@@ -84,11 +84,6 @@ class Stream(msgspec.Struct, frozen=True, array_like=True, tag=STREAM):
     cast: bool
     bodies: list[Any]
 
-    def signals(self) -> "list[Signal]":
-        """The messages or casts as single signals, their payloads still packed."""
-        make = CastSignal if self.cast else Message
-        return [make(self.sender, self.dest, body) for body in self.bodies]
-
 
 _decode_one = msgspec.msgpack.Decoder(Signal | Stream).decode
 _decode_frame = msgspec.msgpack.Decoder(list[Signal | Stream]).decode
@@ -161,12 +156,6 @@ def open_signal(signal: Signal, shared: bool = False) -> Signal:
         if type(packed) not in PLAIN:
             msgspec.structs.force_setattr(signal, name, open_payload(packed, shared))
     return signal
-
-
-def carries_unreadable(signal: Signal) -> bool:
-    """Return whether the signal's payload could not be read."""
-    name = PAYLOAD.get(type(signal))
-    return name is not None and type(getattr(signal, name)) is Unreadable
 
 
 def frame(parts: list[bytes]) -> bytes:

@@ -19,7 +19,7 @@ import gc
 import threading
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -29,9 +29,8 @@ from otpy._distribution.codec.format import PLAIN, RunsCode, why_unreadable
 from otpy._distribution.codec.salvaging import salvaged_bytes
 from otpy._distribution.codec.unpacking import Unpacking
 from otpy._distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError, Growing, Whole
-from otpy._distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
+from otpy._distribution.frames import PAYLOAD, Stream, open_signal, read_frame
 from otpy._distribution.reading import reading, signal_around
-from otpy._distribution.renaming import Renamer
 from otpy._distribution.transport import Transport
 from otpy._runtime._current import ends_caller
 from otpy._runtime.logger import logger
@@ -55,6 +54,9 @@ from otpy.terms.signals import (
     SpawnSignal,
 )
 from otpy.terms.values import type_of
+
+if TYPE_CHECKING:
+    from otpy._distribution.renaming import Renamer
 
 # Relies on internals of CPython: the garbage collector's third threshold prevents full collections.
 # If that changes, large messages and the last saves of a stop take longer.
@@ -93,35 +95,28 @@ def opened(held: Signal | Stream, shared: bool = False) -> Signal | Stream:
 
 def hand_in(node: Node, peer: str, held: Signal | Stream) -> None:
     """Deliver an unpacked signal, or a run of messages, which enters its mailbox atomically."""
-    if type(held) is Stream:
-        _hand_in_stream(node, peer, held)
-    else:
-        _hand_in_signal(node, peer, held)  # type: ignore[arg-type]  # no Stream
+    try:
+        if isinstance(held, Stream):
+            node.delivery.inbound_items(held.sender, held.dest, _items_of(node, peer, held))
+        elif (name := PAYLOAD.get(type(held))) and type(getattr(held, name)) is Unreadable:
+            _hand_in_unreadable(node, peer, held)
+        else:
+            node.delivery.inbound(held)
+    except NodeStopped:
+        pass  # a request to spawn came too late; its sender learns that the connection has ended
+    except BaseException as error:  # a bad signal must not end the I/O thread and with it the node
+        if ends_caller(error):
+            raise
+        LOG.exception("%s: a signal of %s could not be handed in", node.name, peer)
 
 
-def hand_in_value(node: Node, peer: str, held: Signal | Stream, value: Any) -> None:
-    """Deliver a signal, or a run of one message, with the payload ``value``."""
-    if type(held) is Stream:
-        msgspec.structs.force_setattr(held, "bodies", [value])
-    elif (name := PAYLOAD.get(type(held))) is not None:  # type: ignore[arg-type]  # no Stream
-        msgspec.structs.force_setattr(held, name, value)
-    hand_in(node, peer, held)
-
-
-def _hand_in_stream(node: Node, peer: str, stream: Stream) -> None:
+def _items_of(node: Node, peer: str, stream: Stream) -> list[Any]:
     items = stream.bodies
     if Unreadable in set(map(type_of, items)):
         items = list[Any]()
         for body in stream.bodies:
             items += _in_place_of(node, peer, stream, body) if type(body) is Unreadable else [body]
-    if stream.cast:
-        items = [*map(Cast, items)]
-    try:
-        node.delivery.inbound_items(stream.sender, stream.dest, items)
-    except BaseException as error:  # a bad message must not end the I/O thread and with it the node
-        if ends_caller(error):
-            raise
-        LOG.exception("%s: messages of %s could not be handed in", node.name, peer)
+    return [*map(Cast, items)] if stream.cast else items
 
 
 def _in_place_of(
@@ -145,20 +140,6 @@ def _fail_task(node: Node, alias: Ref, why: str) -> None:
     owner = None if pid is None else node.procs.get(pid)
     if owner is not None and isinstance((owner.aliases or {}).get(alias), TaskAlias):
         node.delivery.inbound(DownSignal(owner.pid, alias, ("unreadable", why)))
-
-
-def _hand_in_signal(node: Node, peer: str, signal: Signal) -> None:
-    try:
-        if carries_unreadable(signal):
-            _hand_in_unreadable(node, peer, signal)
-        else:
-            node.delivery.inbound(signal)
-    except NodeStopped:
-        pass  # a request to spawn came too late; its sender learns that the connection has ended
-    except BaseException as error:  # a bad signal must not end the I/O thread and with it the node
-        if ends_caller(error):
-            raise
-        LOG.exception("%s: a signal of %s could not be handed in", node.name, peer)
 
 
 def _hand_in_unreadable(node: Node, peer: str, signal: Any) -> None:
@@ -213,7 +194,7 @@ class DeferredSignal:
 class Large:
     """A large message that is being read."""
 
-    def __init__(self, whole: Whole, names: Renamer | None, shared: bool) -> None:
+    def __init__(self, whole: Whole, names: "Renamer | None", shared: bool) -> None:
         first = whole.buffers[0]
         self.signal, at = signal_around(first, whole.last or first)
         if names is not None:
@@ -272,7 +253,11 @@ class Large:
         self.salvage = None
 
     def hand_in(self, node: Node, peer: str) -> None:
-        hand_in_value(node, peer, self.signal, self.value)
+        if isinstance(self.signal, Stream):
+            msgspec.structs.force_setattr(self.signal, "bodies", [self.value])
+        else:
+            msgspec.structs.force_setattr(self.signal, PAYLOAD[type(self.signal)], self.value)
+        hand_in(node, peer, self.signal)
         self.value = None
 
 
@@ -282,7 +267,7 @@ class Inbox:
     longest_backlog = 16 << 20  # bytes that may wait; above it, reading keeps up with the input
     last_steps = 200  # reading steps after the session's end, each of less than a millisecond
 
-    def __init__(self, node: Node, peer: str, wire: Transport, names: Renamer | None) -> None:
+    def __init__(self, node: Node, peer: str, wire: Transport, names: "Renamer | None") -> None:
         self.node = node
         self.peer = peer
         self.wire = wire
@@ -336,7 +321,8 @@ class Inbox:
         large = Large(whole, self.names, self.shared)
         del whole
         if self._to_nobody(large):
-            hand_in_value(self.node, self.peer, large.signal, None)
+            large.end(None)
+            large.hand_in(self.node, self.peer)
             return
         self.backlog += large.size
         self.lanes.add(self._entry(large.signal, large))

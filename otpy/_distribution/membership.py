@@ -159,13 +159,6 @@ class Membership:
     def _visible(self) -> list[Connection]:
         return [connection for connection in self.connected.values() if not connection.hidden]
 
-    def _send_members(self, connection: Connection) -> None:
-        others = [
-            (other.name, other.address) for other in self._visible() if other is not connection
-        ]
-        if others:
-            connection.control(handshake.frame(b"M", others))
-
     def _known(self, peer: Connection) -> list[int]:
         """Return the digests of the connected nodes, without and with those being dialed."""
         connected = [*(one for one in self._visible() if one is not peer), peer]
@@ -179,7 +172,9 @@ class Membership:
 
     def _on_known(self, connection: Connection, known: handshake.Known) -> None:
         if set(known).isdisjoint(self._known(connection)):
-            self._send_members(connection)
+            others = [(one.name, one.address) for one in self._visible() if one is not connection]
+            if others:
+                connection.control(handshake.frame(b"M", others))
 
     def _on_members(self, members: handshake.Members) -> None:
         for name, address in members:
@@ -339,12 +334,11 @@ class Views:
 
         def begin() -> None:
             number = next(self.numbers)
-            asked = self.asked[number] = PendingView(dict.fromkeys(self.connected), done)
-            asked.answers[name] = self.here()
+            self.asked[number] = PendingView(dict.fromkeys([name, *self.connected]), done)
             for connection in self.connected.values():
                 connection.control(handshake.frame(b"Q", number))
             self.wire.later(seconds, lambda: self._finish(number))
-            self._finish_if_answered(number)
+            self._note(number, name, self.here())
 
         self.wire.soon(begin)
 
@@ -367,11 +361,8 @@ class Views:
         if asked is not None and name in asked.missing:
             del asked.missing[name]
             asked.answers[name] = view
-            self._finish_if_answered(number)
-
-    def _finish_if_answered(self, number: int) -> None:
-        if not self.asked[number].missing:
-            self._finish(number)
+            if not asked.missing:
+                self._finish(number)
 
     def _finish(self, number: int) -> None:
         asked = self.asked.pop(number, None)

@@ -11,7 +11,7 @@ them) and after it (``_fields_behind`` finds them at the end of the bytes).
 
 import re
 import struct
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from functools import cache
 from itertools import islice
 from typing import Any
@@ -40,17 +40,15 @@ VALUES_PER_STEP = 2048  # values that are read in one step; a small call may wai
 _KNOWN = 4096  # short strings that are cached, because the same keys occur again and again
 _MANY_ITEMS = 32  # if more items than this are left in an array, runs of numbers are read at once
 
-# By first byte: the function that reads the number after it, and the length with that byte.
-_NUMBERS: dict[int, tuple[Callable[..., tuple[Any, ...]], int]] = {
-    first: (struct.Struct(f">{form}").unpack_from, 1 + struct.calcsize(f">{form}"))
-    for first, form in zip(range(0xCA, 0xD4), "fdBHIQbhiq", strict=True)
-}
-_LENGTHS: dict[int, tuple[Callable[..., tuple[Any, ...]], int]] = {
-    first: (struct.Struct(f">{form}").unpack_from, 1 + struct.calcsize(f">{form}"))
-    for first, form in zip(
-        (0xC4, 0xC5, 0xC6, 0xD9, 0xDA, 0xDB, 0xDC, 0xDD), "BHIBHIHI", strict=True
-    )
-}
+
+def _readers(firsts: Iterable[int], forms: str) -> dict[int, tuple[Callable[..., Any], int]]:
+    """By first byte: the function that reads the number after it, and the length with that byte."""
+    structs = zip(firsts, (struct.Struct(f">{form}") for form in forms), strict=True)
+    return {first: (one.unpack_from, 1 + one.size) for first, one in structs}
+
+
+_NUMBERS = _readers(range(0xCA, 0xD4), "fdBHIQbhiq")
+_LENGTHS = _readers((0xC4, 0xC5, 0xC6, 0xD9, 0xDA, 0xDB, 0xDC, 0xDD), "BHIBHIHI")
 _TEXTS = (0xD9, 0xDA, 0xDB)
 _ARRAYS = (0xDC, 0xDD)
 _NAMED = {0xC0: None, 0xC2: False, 0xC3: True}

@@ -110,12 +110,9 @@ class Routing:
         return (session is None or not self._is_over(node, session)) and link.send_first(data)
 
     def _session_of(self, node: str, sender: Pid) -> int:
-        """Return the number of the session to which a signal belongs that is sent now.
-
-        It is ``OVER`` if the sender has not been notified yet that a session has ended.
-        """
+        """Return the number of the session to which a signal belongs that is sent now."""
         present = self.node.connections.sessions.present(node)  # first: the session may end now
-        return OVER if self._is_late(node, sender) else present
+        return OVER if self.is_late(node, sender) else present
 
     def interruptible(self) -> bool:
         """Return whether a signal handler may run on this thread, and wait for another node.
@@ -145,8 +142,8 @@ class Routing:
                 link.outbox.add(sender, signal.dest, buffers, origin)
             elif not self.closed:
                 self.early.append((node, signal, buffers))
-        if lost:
-            self._lost(signal)
+        if lost:  # its sender is notified of the end of the session by a ``NodeGone``
+            self.node.events.emit("send_unreachable", signal=type(signal).__name__)
         elif self.closed:
             self.node.delivery.unreachable(signal)
         elif link is None:
@@ -166,14 +163,11 @@ class Routing:
     def _is_over(self, node: str, session: int) -> bool:
         return session != self.node.connections.sessions.present(node)
 
-    def _is_late(self, node: str, sender: Pid | None) -> bool:
+    def is_late(self, node: str, sender: Pid | None) -> bool:
+        """Return whether the sender has yet to be notified that a session has ended."""
         if not self.unnotified or sender is None:
             return False
         return self.node.connections.sessions.is_late(self.node.procs.get(sender), node)
-
-    def _lost(self, signal: Signal) -> None:
-        """Drop a signal of an ended session. Its sender is notified by a ``NodeGone``."""
-        self.node.events.emit("send_unreachable", signal=type(signal).__name__)
 
     def _push(self, link: Link) -> None:
         """Send the queue of a link, on another thread if this one has more to do.
@@ -234,7 +228,7 @@ class Routing:
                     run.room -= size
                     return
             link, full = self.up.get(dest.node), False
-            if self.unnotified and self._is_late(dest.node, sender):
+            if self.unnotified and self.is_late(dest.node, sender):
                 link = None  # ``route`` below drops the message and emits an event
             if link is not None:
                 full = run.open and run is link.outbox.run

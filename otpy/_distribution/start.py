@@ -1,6 +1,5 @@
 """Starting the mesh of a node."""
 
-import ipaddress
 import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -16,7 +15,7 @@ from msgspec.structs import replace
 # Loaded for the callers of other nodes: a node runs a function only if it has loaded its module.
 from otpy import rpc as _rpc  # noqa: F401  # pyright: ignore[reportUnusedImport]
 from otpy._distribution._listing import CLUSTER_VARIABLE, Listing, spans_hosts
-from otpy._distribution._machines.dialing import AutoConnect, bare, check_port
+from otpy._distribution._machines.dialing import AutoConnect, bare, check_port, parsed_address
 from otpy._distribution._unlisted import Unlisted
 from otpy._distribution.cookie import (
     check_cookie,
@@ -265,10 +264,8 @@ def _host_to_announce(name: str, host: str) -> str:
 
 
 def _is_all(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_unspecified
-    except ValueError:
-        return host == "*"  # ZeroMQ's notation
+    address = parsed_address(host)
+    return host == "*" if address is None else address.is_unspecified  # "*" is ZeroMQ's notation
 
 
 def check_ticktime(tick: object) -> None:

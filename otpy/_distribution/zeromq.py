@@ -54,7 +54,7 @@ from zmq.utils import z85
 from otpy._distribution import _direct, libzmq
 from otpy._distribution._exit_watch import KernelExitWatch
 from otpy._distribution._listing import KEY_REFUSED
-from otpy._distribution._machines.dialing import MAX_PORT, tcp
+from otpy._distribution._machines.dialing import MAX_PORT, parsed_address, tcp
 from otpy._distribution.fragments import PIECE_BYTES
 from otpy._distribution.outbox import Outbox, OutboxLock
 from otpy._distribution.refusals import Refusals
@@ -134,12 +134,7 @@ class DialSettings(msgspec.Struct):
 
 def _is_name(address: str) -> bool:
     """Return whether the host of ``tcp://host:port`` is a name, which has to be resolved."""
-    host = address.removeprefix("tcp://").rpartition(":")[0].strip("[]")
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return True
-    return False
+    return parsed_address(address.removeprefix("tcp://").rpartition(":")[0].strip("[]")) is None
 
 
 def _is_within_host(ends: Ends) -> bool:

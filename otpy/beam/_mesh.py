@@ -498,10 +498,8 @@ class MeshWithBeams(Mesh):
                 self.node.delivery.unreachable(signal)
             return
         over = session is not None and session != connection.session
-        if self.node.connections.sessions.unnotified and not over:
-            sender = getattr(signal, "sender", None)
-            proc = None if sender is None else self.node.procs.get(sender)
-            over = self.node.connections.sessions.is_late(proc, node)
+        if self.routing.unnotified and not over:
+            over = self.routing.is_late(node, getattr(signal, "sender", None))
         if over:  # its sender is notified of the end of that session by a ``NodeGone``
             self.node.events.emit("send_unreachable", signal=type(signal).__name__)
         else:

@@ -17,6 +17,7 @@ itself would never be connected again.
 """
 
 from collections.abc import Container, Iterable, Sequence
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Literal
 
 import msgspec
@@ -108,6 +109,14 @@ def bare(host: str) -> str:
     if last.startswith("[") and last.endswith("]"):
         last = last[1:-1]
     return f"{before}{at}{last}"
+
+
+def parsed_address(host: str) -> IPv4Address | IPv6Address | None:
+    """Return the IP address that a host is, or None if the host is a name."""
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
 
 
 def check_port(what: str, port: object, least: int = 1) -> None:

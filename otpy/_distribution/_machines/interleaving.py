@@ -10,14 +10,11 @@ reply or the report of a process's end, waits behind every lane that leads to it
 from bisect import insort
 from collections import deque
 from collections.abc import Hashable
-from typing import Generic, TypeVar
 
 import msgspec
 
-T = TypeVar("T")
 
-
-class Entry(msgspec.Struct, Generic[T]):
+class Entry[T](msgspec.Struct):
     """An item, and the data that decide its order; ``pid`` is True if ``dest`` is a pid."""
 
     item: T
@@ -28,7 +25,7 @@ class Entry(msgspec.Struct, Generic[T]):
     place: int = 0  # in the order of all added items
 
 
-class LargeMessage(msgspec.Struct, Generic[T], eq=False):
+class LargeMessage[T](msgspec.Struct, eq=False):
     """The lane of a large item: the item, and those that must wait until all of it is sent."""
 
     item: T
@@ -68,7 +65,7 @@ class LargeMessage(msgspec.Struct, Generic[T], eq=False):
         )
 
 
-class SendQueue(Generic[T]):
+class SendQueue[T]:
     """The items that wait for one peer.
 
     While ``lanes`` is empty, a caller may append small items directly to ``queue``.

@@ -32,7 +32,8 @@ from otpy._distribution.codec.format import (
     write,
 )
 from otpy._distribution.codec.format import DecodeError as DecodeError
-from otpy._distribution.codec.naming import loaded_function, names_of, oldest
+from otpy._distribution.codec.naming import function_of as function_of
+from otpy._distribution.codec.naming import names_of, oldest
 from otpy._distribution.codec.packing import Packing
 from otpy._distribution.codec.projection import Projection
 from otpy._distribution.codec.salvaging import salvaged
@@ -63,12 +64,6 @@ def function_text(function: Any, what: str = "function") -> str:
         return oldest(names_of(function))
     except Unfit as error:
         raise NotSendable(what, error.why) from None
-
-
-def function_of(text: str) -> Callable[..., Any]:
-    """The function named ``module:qualname``. Raises ``DecodeError`` if it is not loaded here."""
-    found: Callable[..., Any] = loaded_function(text)
-    return found
 
 
 def refusal(what: str, error: BaseException) -> NotSendable:

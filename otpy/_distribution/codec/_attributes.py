@@ -1,17 +1,20 @@
 """The attributes of an instance beside its fields, read and set without code of its class."""
 
 import logging
+import sys
 from contextlib import suppress
 from types import MemberDescriptorType
 from typing import Any
 
-from otpy._distribution.codec._carried import Carried
 from otpy._distribution.codec._conversions import described_type, made_type
 from otpy._distribution.codec._missing import Unread
 from otpy._runtime.logger import logger
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
+# Relies on internals of CPython: ``sys.getrefcount``. If its counts change, instances are kept for
+# longer. Check with tests/distribution/test_carried_fields.py.
+#
 # Relies on internals of pydantic and attrs: the attributes that hold a pydantic model's state, and
 # attrs' ``_attrs_cached_hash``. If these change, values are refused or arrive incomplete. Check
 # with tests/distribution/test_kinds_of_values.py and tests/distribution/test_whole_values.py.
@@ -24,6 +27,41 @@ _OF_LIBRARIES = (
     *("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"),
     *("_attrs_cached_hash", "__suppress_context__", "__weakref__", "__dict__"),
 )
+FIRST_SWEEP = 64  # the number of entries at which unused ones are first removed
+Entry = tuple[object, dict[str, Any]]
+
+
+class Carried(dict[int, Entry]):
+    """Fields that the instances of a class have arrived with, and have no room for.
+
+    In a rolling deploy, an old node may read an instance, change it and send it back. The fields
+    that its class lacks must travel along, even if the class has slots. Such instances cannot be
+    referenced weakly, so they are kept here, by id, until nothing else refers to them.
+    """
+
+    next_sweep = FIRST_SWEEP
+
+    def add(self, instance: object, name: str, value: Any) -> None:
+        """Keep a field for as long as the instance is in use."""
+        self.setdefault(id(instance), (instance, {}))[1][name] = value
+        if len(self) >= self.next_sweep:
+            self._sweep()
+
+    def of(self, instance: object) -> dict[str, Any]:
+        """Return the fields that an instance carries."""
+        entry = self.get(id(instance))
+        return {} if entry is None else entry[1]
+
+    def _sweep(self) -> None:
+        unused = _references((object(), {}))
+        for key, entry in self.copy().items():
+            if _references(entry) <= unused:
+                self.pop(key, None)
+        self.next_sweep = max(FIRST_SWEEP, 2 * len(self))
+
+
+def _references(entry: Entry) -> int:
+    return sys.getrefcount(entry[0])
 
 
 class Attributes:

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import Any
 
-from otpy._distribution.codec.format import DecodeError
 from otpy.terms.gaps import Gap
 
 
@@ -14,8 +13,8 @@ class Missing(Gap):
     # again, for a node that has its class.
     written: tuple[int, Sequence[Any]] | None = None
 
-    def __init__(self, error: DecodeError, key: bytes | None = None) -> None:
-        self.why = str(error)
+    def __init__(self, why: str, key: bytes | None = None) -> None:
+        self.why = why
         self.key = key
 
     def written_as(self, tag: int, *items: Any) -> "Missing":
@@ -25,7 +24,7 @@ class Missing(Gap):
 
     def of_container(self) -> "Missing":
         """Return the stand-in for a value that contains this one."""
-        return Missing(DecodeError(self.why))
+        return Missing(self.why)
 
 
 class Unread:

@@ -2,7 +2,7 @@
 
 import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from otpy._behaviours._methods import RequestMethod
 from otpy._distribution.codec import SIMPLE, layouts, matching, packing
@@ -12,10 +12,8 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_tuple, type_of
 
-T = TypeVar("T", bound=Callable[..., Any])
 
-
-def formerly(
+def formerly[T: Callable[..., Any]](
     name: str | Sequence[str] = (),
     *,
     fields: Mapping[str, str | Sequence[str]] | None = None,

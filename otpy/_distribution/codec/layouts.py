@@ -163,16 +163,6 @@ class Layout:
             "never" if function is None else "identity" if function is object.__hash__ else "fields"
         )
 
-    def checked_values(self, value: Any) -> Sequence[Any]:
-        """Do as ``values``, but raise ``Unfit`` for a missing field."""
-        try:
-            return self.values(value)
-        except AttributeError, KeyError:
-            for name in self.names:
-                if name.isidentifier() and not hasattr(value, name):
-                    raise Unfit("the field has no value", f".{name}") from None
-            raise
-
     @cached_property
     def make(self) -> Callable[..., Any]:
         """The function that makes an instance from the values of its fields, in order."""

@@ -6,6 +6,7 @@ takes the first that it has, so it also finds a class that only the writer has r
 
 import sys
 import types
+from collections.abc import Callable
 from typing import Any
 
 from otpy._distribution.codec.format import NEWER, DecodeError, Unfit
@@ -23,11 +24,9 @@ _renamed: dict[str, tuple[str, str]] = {}  # by former name: module and qualname
 
 def is_named(value: Any) -> bool:
     """Return whether a value is a class, a function or a class method, which travel by name."""
-    return isinstance(value, _FUNCTIONS) or _is_class_method(value)
-
-
-def _is_class_method(value: Any) -> bool:
-    return isinstance(value, types.MethodType) and isinstance(value.__self__, type)
+    if isinstance(value, types.MethodType):
+        return isinstance(value.__self__, type)
+    return isinstance(value, _FUNCTIONS)
 
 
 def add_former_names(value: Any, names: list[str]) -> None:
@@ -92,10 +91,8 @@ def find(module: str, qualname: str) -> Any:
     """Look up a qualified name in the loaded modules; None if it does not exist."""
     found: Any = sys.modules.get(module)
     for part in qualname.split("."):
-        owner, found = (
-            found,
-            getattr(found, "__dict__", {}).get(part) if found is not None else None,
-        )
+        owner = found
+        found = getattr(owner, "__dict__", {}).get(part)
         if found is None and isinstance(owner, type):
             inherited = (base.__dict__[part] for base in owner.__mro__ if part in base.__dict__)
             found = next(inherited, None)
@@ -146,9 +143,9 @@ def loaded(names: Any, stored: bool = False) -> Any:
     raise DecodeError(f"{texts[0]} is not loaded on this node; {remedy}")
 
 
-def loaded_function(names: Any) -> Any:
+def function_of(names: Any) -> Callable[..., Any]:
     """Return the class or function that has one of these names. Raises ``DecodeError``."""
-    found = loaded(names)
+    found: Callable[..., Any] = loaded(names)
     if not is_named(found):
         raise DecodeError(f"{newest(names)} is neither a class nor a function")
     return found

@@ -544,7 +544,10 @@ def _put_record(out: Packing, value: Any, depth: int) -> None:
     try:
         values = layout.values(value)
     except AttributeError, KeyError:
-        values = layout.checked_values(value)  # names the field
+        for name in layout.names:
+            if name.isidentifier() and not hasattr(value, name):
+                raise Unfit("the field has no value", f".{name}") from None
+        raise
     attributes = layout.attributes.of(value)
     if not out.by_name:
         if layout.open and not out.is_sort_key:

@@ -29,7 +29,7 @@ class Salvaging(Unpacking):
         is_instance = gap is made and hasattr(gap, "read_again")  # as ``instance`` has made it
         if gap is None or is_instance:
             return made
-        whole = Missing(DecodeError(gap.why))
+        whole = Missing(gap.why)
         whole.read_again = partial(self.unpack, value)
         return whole
 
@@ -57,11 +57,11 @@ def _or_missing(make: Callable[..., Any], *args: Any) -> Any:
     try:
         return make(*args)
     except DecodeError as error:
-        return Missing(error)
+        return Missing(str(error))
     except BaseException as error:  # the value's code may raise anything
         if ends_caller(error):
             raise
-        return Missing(DecodeError(f"{type(error).__name__}: {text_of(error)}"))
+        return Missing(f"{type(error).__name__}: {text_of(error)}")
 
 
 def salvaged(

@@ -32,8 +32,8 @@ from otpy._distribution.codec.layouts import Layout, layout_of
 from otpy._distribution.codec.matching import Plan, plan_for
 from otpy._distribution.codec.naming import (
     LateModule,
+    function_of,
     loaded,
-    loaded_function,
     loaded_module,
     newest,
     oldest,
@@ -84,10 +84,10 @@ class Unpacking:
             raise DecodeError(missing.why)
         return value
 
-    def miss(self, error: DecodeError, key: bytes | None = None) -> Missing:
+    def miss(self, why: str, key: bytes | None = None) -> Missing:
         """Return the ``Missing`` for a value that cannot be made."""
         self.missing = True
-        return Missing(error, key)
+        return Missing(why, key)
 
     def shape(self, shape: Any) -> bytes:
         """Return the shape that an instance has or refers to, and number a new one."""
@@ -121,7 +121,7 @@ class Unpacking:
         except RunsCode, MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 - the code of the class may raise anything
-            failure = self.miss(DecodeError(tags.why_unreadable(error)))
+            failure = self.miss(tags.why_unreadable(error))
             is_by_name = type(shape) is bytes
             return failure.written_as(tags.RECORD, shape, *values) if is_by_name else failure
 
@@ -313,9 +313,9 @@ def joined(whole: Any, slices: Iterable[Any]) -> Any:
 def _made_named(reader: Unpacking, items: list[Any]) -> Any:
     (names,) = items
     try:
-        return loaded_function(names)
+        return function_of(names)
     except DecodeError as error:
-        return reader.miss(error).written_as(tags.NAMED, names)
+        return reader.miss(str(error)).written_as(tags.NAMED, names)
 
 
 def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
@@ -336,7 +336,7 @@ def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
         return kind(bits)
     except DecodeError as error:
         key = write((tags.ENUM, oldest(str(names)), member))
-        return reader.miss(error, key).written_as(tags.ENUM, names, member)
+        return reader.miss(str(error), key).written_as(tags.ENUM, names, member)
 
 
 def _member(kind: type[enum.Enum], name: Any) -> Any:
@@ -351,7 +351,7 @@ def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
     if isinstance(option, Missing):
         return option.of_container()
     if kind is None:
-        return reader.miss(DecodeError(f"this version of Python has no {shown(name):.40}"))
+        return reader.miss(f"this version of Python has no {shown(name):.40}")
     if type_of(content) is not (list if kind is deque else dict):
         raise DecodeError(f"a {name} of a {type_of(content).__name__}")
     arguments = {"deque": (content, option), "defaultdict": (option, content)}
@@ -374,16 +374,14 @@ def _made_array(reader: Unpacking, items: list[Any]) -> Any:
     try:
         return made_array(description, shape, fortran, memory)
     except DecodeError as error:
-        return reader.miss(error)
+        return reader.miss(str(error))
 
 
 def _made_module(reader: Unpacking, items: list[Any]) -> Any:
     (name,) = items
     module = loaded_module(name)
     if module is None and reader.exact:
-        return reader.miss(
-            DecodeError(f"{name} is not loaded on this node; import it here as well")
-        )
+        return reader.miss(f"{name} is not loaded on this node; import it here as well")
     return module or LateModule(name)
 
 
