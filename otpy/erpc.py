@@ -52,7 +52,7 @@ from otpy.terms.messages import Down, SpawnReply
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import NOCONNECTION, Crash, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import ByName, in_seconds, is_tuple, same
+from otpy.terms.values import ByName, is_tuple, same
 
 # Running a function in a process of another node, and receiving its outcome.
 #
@@ -200,7 +200,7 @@ def _wait_call(
 def _wait_multicall(
     what: str, nodes: list[str], fn: Function, args: Any, timeout: Within, green: bool
 ) -> list[Outcome]:
-    """Make a ``call`` on each node at once, and wait for all outcomes, as ``wait_call``.
+    """Make a ``call`` on each node at once, and wait for all outcomes, as ``_wait_call``.
 
     If the request to one node raises, all are cancelled.
     """
@@ -231,10 +231,7 @@ def _wait_multicall(
 
 
 def _value_in(asked: PendingResponse, message: Any) -> Any:
-    """The value in a message, with label and collection if ``asked`` has one.
-
-    Raises as ``value_of``.
-    """
+    """Do as ``_value_of`` for a message, with label and collection if ``asked`` has one."""
     request, label = asked.of(message)
     value = _value_of(_outcome(request, message), label)
     return value if asked.reqids is None else (value, label, asked.reqids)
@@ -352,7 +349,6 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     Raises ``RemoteError``, with the ``label``; ``RemoteTimeout``, which cancels the requests;
     ``BadArgument`` if no value can arrive any more; in a coroutine ``WouldBlockLoop``.
     """
-    timeout = in_seconds(timeout)
     me = current_for_blocking("erpc.receive_response")
     asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
@@ -378,7 +374,6 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     timeout it returns "no_response", and the caller can wait again. Otherwise raises as
     ``receive_response``.
     """
-    timeout = in_seconds(timeout)
     me = current_for_blocking("erpc.wait_response")
     asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:

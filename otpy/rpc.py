@@ -12,7 +12,7 @@ from typing import Any, Literal
 from otpy import erpc, gen_server
 from otpy._behaviours._internal_server import InternalServer
 from otpy._behaviours._requests import PendingResponse, RequestId, Within, await_answer, deadline_of
-from otpy._behaviours.results import Ok, Reply
+from otpy._behaviours.results import Reply
 from otpy._runtime._current import current, current_for_blocking
 from otpy._runtime.arguments import check_function, listed
 from otpy._runtime.marks import expects_exit
@@ -23,7 +23,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import AlreadyStarted
 from otpy.terms.reasons import Crash
-from otpy.terms.values import ByName, in_seconds, is_tuple
+from otpy.terms.values import ByName, is_tuple
 
 
 class BadRpc(DataClass, frozen=True):
@@ -43,9 +43,7 @@ def _as_rpc(result: Outcome) -> Any:
             return BadRpc("timeout")
         case (_, (str("erpc"), _)):
             return BadRpc("nodedown")
-        case ("exit", (_, reason)):
-            return BadRpc(("EXIT", reason))
-        case (_, reason):
+        case ("exit", (_, reason)) | (_, reason):
             return BadRpc(("EXIT", reason))
 
 
@@ -58,9 +56,6 @@ class Rex(InternalServer[None], green=False):
     """The server that runs the functions."""
 
     title = "rex"
-
-    def init(self, arg: Any, /) -> Any:
-        return Ok(None)
 
     @expects_exit
     def handle_call(self, request: Any, from_: Any, state: None, /) -> Any:
@@ -170,7 +165,6 @@ def nb_yield(
     Returns ``("value", value)`` with the value that ``yield_`` returns. After the timeout it
     returns "timeout", and the caller can ask again.
     """
-    timeout = in_seconds(timeout)
     me = current_for_blocking("rpc.nb_yield")
     asked = PendingResponse("nb_yield", key, KINDS, delete=True)
     message = await_answer(me, asked, deadline_of(me, timeout))

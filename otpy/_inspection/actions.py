@@ -1,10 +1,11 @@
-"""Changing a node for a person: stopping a process, and choosing what the node logs.
+"""Acting on a node for a person: stopping a process, setting the log level, evaluating code.
 
-Each action is logged as a warning with ``asker``, who wants it. The answer has ``failed``: None, or
-why nothing was done.
+Each action is logged as a warning with ``asker``, who wants it. The answers of the first two have
+``failed``: None, or why nothing was done.
 """
 
 import logging
+from sys import modules as loaded
 from typing import Any
 
 from otpy import process, sys
@@ -14,11 +15,13 @@ from otpy._runtime.logger import logger
 from otpy._runtime.node import Node
 from otpy.terms.errors import CallExit, ReceiveTimeout
 from otpy.terms.messages import Down
-from otpy.terms.plain import pid_text
+from otpy.terms.plain import error_name, pid_text, sendable
 from otpy.terms.reasons import KILL, SHUTDOWN
+from otpy.terms.texts import shown, text_of, traceback_of
 
 LOG = logger("otpy.node")
 LEVELS = ("DEBUG", "INFO", "WARNING")  # above, the node would not log who changes it again
+MAX_TEXT = 100_000  # characters of a value
 ANSWER_TIMEOUT = 3.0  # seconds in which a behaviour must end gracefully
 
 
@@ -52,3 +55,33 @@ def log_level(node: Node, level: str, asker: str = "unknown") -> dict[str, Any]:
     LOG.warning("%s: %s sets the log level to %s", node.name, asker, level)
     logging.getLogger().setLevel(level)
     return {"failed": None}
+
+
+def evaluate(node: Node, expression: str, asker: str = "unknown") -> dict[str, Any]:
+    """Return the ``value`` of an expression as ``repr`` gives it, or the ``traceback``.
+
+    Loaded modules go by their names, and none is imported; ``node`` is the ``Node``. This gives no
+    new power, because whoever has the cookie can call any function of the node, ``eval`` too.
+    """
+    LOG.warning("%s: %s evaluates %s", node.name, asker, shown(expression))
+    try:
+        code = compile(expression.strip(), "<expression>", "eval")
+        modules = {name: loaded[name] for name in _names_in(code) if name in loaded}
+        value: Any = eval(code, {"node": node, **modules})
+    except BaseException as error:  # noqa: BLE001 - the caller gets it
+        error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
+        return {
+            "value": None,
+            "raised": f"{error_name(error)}: {text_of(error)}",
+            "traceback": sendable(traceback_of(error)),
+        }
+    return {"value": sendable(shown(value, MAX_TEXT)), "raised": None, "traceback": None}
+
+
+def _names_in(code: Any) -> set[str]:
+    """Return all names in an expression, also in functions inside it."""
+    found = set(code.co_names)
+    for constant in code.co_consts:
+        if hasattr(constant, "co_names"):
+            found |= _names_in(constant)
+    return found

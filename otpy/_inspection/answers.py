@@ -27,10 +27,10 @@ QUESTIONS = {
     "history": ("statistics", "history"),
     "totals": ("statistics", "totals"),
     "trace": ("tracing", "trace"),
-    "eval": ("evaluation", "evaluate"),
+    "eval": ("actions", "evaluate"),
     "stop": ("actions", "stop"),
     "log_level": ("actions", "log_level"),
-    "addresses": ("addresses", "addresses"),
+    "addresses": ("overview", "addresses"),
     "web_server": ("web_server", "web_server"),
 }
 

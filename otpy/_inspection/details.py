@@ -1,6 +1,6 @@
 """Everything that is known about one process, alive or dead.
 
-Other parts of otpy add their own fields through ``Subjects.details``.
+No supervisor is asked. Other parts of otpy add their own fields through ``Subjects.details``.
 """
 
 from collections import Counter
@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from otpy import process, sys
-from otpy._inspection._supervision import ends_tree, supervisor_of
+from otpy._behaviours._internal_server import supervises
+from otpy._behaviours._machines.supervision import Dynamic, Restarts, wants_restart
 from otpy._inspection.answers import Subjects
 from otpy._inspection.finding import find, number_of
 from otpy._inspection.rows import message_text, row, work
@@ -16,7 +17,7 @@ from otpy._runtime._current import has_gil
 from otpy._runtime._watch.sampling import Sampling
 from otpy._runtime.mailbox import queued
 from otpy._runtime.node import Node
-from otpy._runtime.process_state import Call, Cast, Process, System
+from otpy._runtime.process_state import Call, Cast, Process, System, behaviour_of
 from otpy._runtime.reports import first_function
 from otpy._system.gil import IS_FREE_THREADED, is_gil_requested
 from otpy.terms.errors import CallExit
@@ -50,7 +51,7 @@ def details(
     interval = node.own(Sampling).interval(node) if rates else None
     one = row(node, proc, interval)
     child = node.counts.restarted.get(proc.pid)
-    supervisor = supervisor_of(node, proc)
+    supervisor = _supervisor_of(node, proc)
     about: dict[str, Any] = {
         **one,
         "alive": proc.alive,
@@ -66,7 +67,10 @@ def details(
         "ancestors": [_target(one) for one in proc.ancestors],
         "links": [pid_text(pid) for pid in _first(proc.links or ())],
         "supervisor": None if supervisor is None else pid_text(supervisor.pid),
-        "ends_tree": {"stop": ends_tree(node, proc, SHUTDOWN), "kill": ends_tree(node, proc, KILL)},
+        "ends_tree": {
+            "stop": _ends_tree(node, proc, SHUTDOWN),
+            "kill": _ends_tree(node, proc, KILL),
+        },
         "monitors": [_target(one.target) for one in _first((proc.monitors or {}).values())],
         "monitored_by": [pid_text(pid) for pid, _ in _first((proc.monitored_by or {}).values())],
         "events": _events(node, pid_text(proc.pid)),
@@ -157,6 +161,43 @@ def _events(node: Node, pid: str) -> list[dict[str, Any]]:
     """Return the latest events about a process."""
     about = [one for one in node.events.kept.since() if one.data.get("pid") == pid]
     return [one.as_dict() for one in about[-MAX_EVENTS:]]
+
+
+def _supervisor_of(node: Node, proc: Process) -> Process | None:
+    """Return the supervisor that has started a process and is linked to it."""
+    parent: Any = next(iter(proc.ancestors), None)
+    pid = parent if isinstance(parent, Pid) else node.names.table.get(parent)
+    other = node.procs.get(pid) if pid is not None and pid in (proc.links or ()) else None
+    return other if other is not None and supervises(other) else None
+
+
+def _ends_tree(node: Node, proc: Process, reason: str) -> bool:
+    """Return whether the top of a supervision tree would end if a process ended now."""
+    if (supervisor := _supervisor_of(node, proc)) is not None:
+        return _gives_up(node, supervisor, proc.pid, reason) and _ends_tree(
+            node, supervisor, SHUTDOWN
+        )
+    linked = filter(None, map(node.procs.get, list(proc.links or ())))
+    started = (one for one in linked if behaviour_of(one).parent == proc.pid)
+    return supervises(proc) or any(map(supervises, started))
+
+
+def _gives_up(node: Node, supervisor: Process, pid: Pid, reason: str) -> bool:
+    """Return whether a supervisor would end after the end of a child."""
+    state = getattr(supervisor.server, "state", None)
+    if not isinstance(state, (Restarts, Dynamic)):
+        return False
+    child = (state.by_pid if isinstance(state, Restarts) else state.children).get(pid)
+    if child is None:
+        return False
+    if wants_restart(child.restart, reason):
+        since = node.clock.now() - state.max_seconds
+        restarts = sum(at >= since for at in state.recent.copy())
+        return child.backoff is None and restarts >= state.max_restarts
+    if not (child.significant and isinstance(state, Restarts)):
+        return False
+    is_last = not any(x.significant and x is not child for x in list(state.by_pid.values()))
+    return state.auto_shutdown == "any_significant" or is_last
 
 
 def _dead(node: Node, text: str) -> dict[str, Any]:

@@ -1,10 +1,11 @@
-"""A node in one row, with its warnings."""
+"""A node in one row, with its warnings, and the addresses of its peers."""
 
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
 from otpy._behaviours._loop import BehaviourLoop
+from otpy._distribution.mesh import Mesh
 from otpy._inspection.merging import has_leader
 from otpy._inspection.rows import in_parts, living, process_class_text
 from otpy._runtime._watch.vitals import LONG_QUEUE, NOTICED_QUEUE
@@ -130,6 +131,15 @@ def overview(node: Node) -> dict[str, Any]:
             *_events(node),
         ],
     }
+
+
+def addresses(node: Node) -> dict[str, Any]:
+    """Return ``tcp://host:port`` of each peer, so that a command needs to know only one node."""
+    mesh = node.router
+    if not isinstance(mesh, Mesh):
+        return {"addresses": {}}
+    known = {name: mesh.connections.get(name) for name in node.connections.visible()}
+    return {"addresses": {name: one.address for name, one in known.items() if one is not None}}
 
 
 SILENT = dict.fromkeys(

@@ -6,11 +6,12 @@ that are returned are read in full.
 
 import heapq
 from collections.abc import Callable
+from functools import partial
+from types import FunctionType, MethodType
 from typing import Any
 
 from otpy import process
 from otpy._behaviours._supervision.children import reports_as
-from otpy._inspection._internal import code_of, is_internal
 from otpy._inspection.finding import is_of_class, number_of
 from otpy._inspection.merging import ASCENDING, busy_rank
 from otpy._inspection.rows import READ_PAUSE, KindOf, in_parts, is_idle, living, restarts, row
@@ -18,8 +19,10 @@ from otpy._runtime._watch.sampling import IDLE, Interval, Sampling
 from otpy._runtime.mailbox import queue_length
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Process
-from otpy._runtime.reports import class_of, name_of
+from otpy._runtime.reports import class_of, name_of, without_arguments
+from otpy._runtime.threads import ThreadProcess
 from otpy.terms.plain import class_name, name_text
+from otpy.terms.values import is_exactly
 
 PROCESSES_AT_ONCE = 1_000  # processes that are read in one go, in about a millisecond
 SHOWN_AT_ONCE = 50  # processes of the answer that are described in one go
@@ -27,7 +30,43 @@ SORTS = (
     *("busy_ratio", "messages_per_second", "queued", "queued_change", "restarts"),
     *("name", "class", "pid"),
 )
+# These servers belong to otpy, but count as user code because they only run the user's functions or
+# objects. They are listed by name, because most nodes never import their modules.
+SERVERS_OF_USER_CODE = frozenset(("Agent", "Applier", "_FromEnumerable"))
+FUNCTIONS = (FunctionType, MethodType, partial)
 Key = Callable[[Process], Any]
+
+
+def code_of(proc: Process) -> Any:
+    """Return the class or function that a process runs.
+
+    If that is a function of otpy that was passed a user's function, return the user's function.
+    """
+    code = class_of(proc)
+    if proc.server is not None or not _is_part_of_otpy(code):
+        return code
+    given = (without_arguments(one) for one in proc.args if is_exactly(one, FUNCTIONS))
+    return next((one for one in given if not _is_part_of_otpy(one)), code)
+
+
+def is_internal(proc: Process) -> bool:
+    """Return whether a process only does otpy's own work.
+
+    A process belongs to the user if its class or function does, or if otpy started it in order to
+    call a function of the user's, as it does for a saved task or a remote call.
+    """
+    code = code_of(proc)
+    # An existing thread that has attached itself as a process is judged by the thread's target.
+    if code is None and isinstance(proc, ThreadProcess):
+        code = getattr(proc.thread, "_target", None)
+    return _is_part_of_otpy(code) and class_name(code) not in SERVERS_OF_USER_CODE
+
+
+def _is_part_of_otpy(code: Any) -> bool:
+    try:
+        return str(code.__module__).partition(".")[0] == "otpy"
+    except BaseException:  # noqa: BLE001 - a metaclass may run user code
+        return False
 
 
 def _keys(node: Node, interval: Interval | None, kind_of: KindOf) -> dict[str, Key]:

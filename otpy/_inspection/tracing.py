@@ -8,6 +8,7 @@ asked for the trace. Nothing is left behind:
 - The debug function removes itself after too many events, or when the tracer is gone.
 """
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -153,11 +154,6 @@ def trace(
                 return about | {"ended": message.end}
     finally:
         if reason is None:
-            _remove(proc.pid, ref)
-
-
-def _remove(pid: Pid, ref: Ref) -> None:
-    try:
-        sys.remove(pid, ref, REMOVE_TIMEOUT)
-    except CallExit:
-        pass  # it has ended, or removes the function itself when it sees that the tracer is gone
+            # The process may have ended. If it is busy, it removes the function itself later.
+            with suppress(CallExit):
+                sys.remove(proc.pid, ref, REMOVE_TIMEOUT)

@@ -20,8 +20,8 @@ from otpy._runtime.logger import logger
 from otpy._runtime.scheduler import has_more_to_run
 from otpy._system.thread_locks import RLock
 from otpy.beam._machines.etf import BadTerm
-from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, PIECES, Assembly, cut
-from otpy.beam._machines.frames import SIZE, Frames
+from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, PIECES, SIZE, Assembly, cut
+from otpy.beam._machines.frames import Frames
 from otpy.beam._machines.handshake import FLAGS, PUBLISHED, Peer
 from otpy.beam._machines.link import DEMONITOR, UNLINK, BeamLink, Frame, reason_instead
 from otpy.beam._machines.otp23 import TO_ALIAS, check
@@ -64,14 +64,14 @@ class Long:
 
 
 class BeamConnection:
-    """The connection with the node ``name``, in the session ``session`` of ``Sessions``."""
+    """The connection with the node ``name``, for one session."""
 
-    def __init__(self, beams: "Beams", name: str, session: int) -> None:
+    def __init__(self, beams: "Beams", name: str) -> None:
         self.beams = beams
         self.node = beams.node
         self.frames = Frames(beams.codec)
         self.name = name
-        self.session = session
+        self.session = self.node.connections.sessions.present(name)
         self.state: State = "opening"
         self.attempt: Attempt = "none"
         self.expires = False  # true once the time for opening it is limited

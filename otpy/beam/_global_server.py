@@ -8,6 +8,7 @@ A name is registered by a BEAM node, as for C nodes. So the lock of ``global`` i
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -35,7 +36,7 @@ from otpy.beam._machines.names import (
 from otpy.beam._pg_server import beams_of
 from otpy.global_ import _end_holders
 from otpy.terms.atom import Atom
-from otpy.terms.errors import AlreadyStarted, ProcessExit, RemoteError
+from otpy.terms.errors import AlreadyStarted, NodeError, ProcessExit, RemoteError
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, NORMAL, is_word
@@ -135,10 +136,8 @@ def server_of(node: Node) -> str:
     """Return the name of the server, started if necessary. Raises ``BadArgument``."""
     beams_of(node)
     if node.names.whereis(SERVER) is None:
-        try:
+        with suppress(AlreadyStarted):
             gen_server.start(NamesServer, None, name=SERVER)
-        except AlreadyStarted:
-            pass
     return SERVER
 
 
@@ -353,8 +352,8 @@ def guard(server: Pid) -> None:
     server_of(current().node)
 
 
-class NotNow(Exception):
-    """A name cannot be registered at the moment."""
+class NotNow(NodeError):
+    """The BEAM nodes cannot be asked, or cannot register a name, at the moment."""
 
 
 def apply(server: Pid, face: Pid, name: Name, timeout: float) -> None:

@@ -74,13 +74,10 @@ class Beams:
         self.closed = False  # true once the node drains: no connection begins any more
         # Called on the I/O thread when a connection has ended, with what the BEAM has monitored.
         self.on_end: Callable[[frozenset[Pid]], None] = lambda monitored: None
-        self._cookie = options.cookie
-        self._files = options.tls
+        self._options = options
         self._tls = None if options.tls is None else Contexts(options.tls)
         anywhere = options.allow_plain_tcp or options.tls is not None
         self._places = Places(epmd_port(options.epmd_port), anywhere)
-        self._plain_tcp = options.allow_plain_tcp
-        self._ports = ports_of(options.port)
         self._here = Here(node.name, 0, "")
         self._lock = RLock()  # a session begins and ends under it
         self._listener: socket.socket | None = None
@@ -94,34 +91,39 @@ class Beams:
     def start(self) -> None:
         """Listen, and register with EPMD. Raises ``NodeError``, and leaves nothing open then."""
         try:
-            self._listener = listener = self._open(self._address())
+            self._listener = listener = self._open()
             listener.setblocking(False)
             self._registration, from_epmd = self._register()
             # A BEAM learns the creation in the handshake. The other otpy nodes know these bits, so
             # they recognize the pids of this node that a BEAM passes on.
             creation = self.node.original_identity.bits or from_epmd
-            self._here = Here(self.node.name, creation, self._cookie)
+            self._here = Here(self.node.name, creation, self._options.cookie)
             self.codec.local = LocalNode(self.node.original_identity, self.node.name, creation)
             self.codec.peers = self.node.connections.peers
             self.sockets.soon(self._begin)
         except BaseException:
             self.stop()
             raise
-        if self._plain_tcp:
+        if self._options.allow_plain_tcp:
             LOG.warning(
                 "%s speaks to BEAM nodes without encryption (allow_plain_tcp): who reads the "
                 "network can take over every one of them",
                 self.node.name,
             )
 
-    def _open(self, address: str) -> socket.socket:
-        """Listen on the first free port of those that are allowed."""
+    def _open(self) -> socket.socket:
+        """Listen at the host in the node's name, on the first free port that is allowed."""
+        try:
+            address = self._places.address(self.node.name.partition("@")[2])
+        except Unreachable as error:
+            raise NodeError(f"{self.node.name} cannot accept BEAM nodes: it {error}") from None
+        ports = ports_of(self._options.port)
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        for port in self._ports:
+        for port in ports:
             try:
                 return socket.create_server((address, port), family=family)
             except OSError as error:
-                if error.errno != EADDRINUSE or port == self._ports[-1]:
+                if error.errno != EADDRINUSE or port == ports[-1]:
                     place = f"{address}, port {port}" if port else address
                     raise NodeError(
                         f"{self.node.name} cannot accept BEAM nodes at {place}: {error}"
@@ -134,8 +136,8 @@ class Beams:
             self.sockets.watch(self._registration, self._epmd_ended)
         self._ticks()
         self._check_silence()
-        if self._files is not None:
-            self._renew_later(self._files)
+        if self._options.tls is not None:
+            self._renew_later(self._options.tls)
 
     def _later_on_pool(self, seconds: float, job: Callable[[], None]) -> None:
         """Run a job that may block after some seconds, unless the node drains already."""
@@ -161,23 +163,12 @@ class Beams:
 
         self._later_on_pool(self.timings.renewal_interval, renew)
 
-    def _address(self) -> str:
-        """Return the address to listen on, which the node's name has."""
-        try:
-            return self._places.address(self.node.name.partition("@")[2])
-        except Unreachable as error:
-            raise NodeError(f"{self.node.name} cannot accept BEAM nodes: it {error}") from None
-
     def _register(self) -> tuple[socket.socket, int]:
         assert self._listener is not None
         port: int = self._listener.getsockname()[1]
         sock, creation = self._places.register(self.node.name, port)
         sock.setblocking(False)
         return sock, creation
-
-    def drain(self) -> None:
-        """Open and accept no more connections."""
-        self.closed = True
 
     def stop(self) -> None:
         """Close all connections."""
@@ -260,8 +251,7 @@ class Beams:
         with self._lock:
             connection = self.connections.get(name)
             if connection is None:
-                session = self.node.connections.sessions.present(name)
-                connection = self.connections[name] = BeamConnection(self, name, session)
+                connection = self.connections[name] = BeamConnection(self, name)
                 self.sockets.soon(lambda: self._dial(connection))
         return connection
 
@@ -304,7 +294,7 @@ class Beams:
             return
         if self._tls is not None:
             try:
-                sock = self._tls.dial(sock, connection.name.partition("@")[2])
+                sock = self._tls.wrap(sock, connection.name.partition("@")[2])
             except OSError as error:
                 sock.close()
                 self._not_found(connection, failure(error))
@@ -369,7 +359,7 @@ class Beams:
             return
         try:
             if self._tls is not None:
-                sock = self._tls.answer(sock)
+                sock = self._tls.wrap(sock)
             side = Answering(self._here, self._challenge(), self._standing)
             greeting = Greeting(self, sock, side, host=host)
         except OSError:  # the other side has given up
@@ -423,8 +413,7 @@ class Beams:
         with self._lock:
             connection = self.connections.get(peer.name)
             if connection is None:
-                session = self.node.connections.sessions.present(peer.name)
-                connection = self.connections[peer.name] = BeamConnection(self, peer.name, session)
+                connection = self.connections[peer.name] = BeamConnection(self, peer.name)
         self._complaints.pop(peer.name, None)
         LOG.info("%s: the BEAM node %s is up", self.node.name, peer.name)
         connection.begin(sock, peer, release)
@@ -558,7 +547,7 @@ class MeshWithBeams(Mesh):
 
     def drain(self) -> None:
         """Open and accept no more connections. Sessions that are up stay up."""
-        self.beams.drain()
+        self.beams.closed = True
         super().drain()
 
     def crash(self) -> None:

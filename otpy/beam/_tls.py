@@ -10,6 +10,7 @@ for new keys, which must be allowed.
 import os
 import socket
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass
 from errno import ENOTCONN
 from typing import Any
@@ -87,13 +88,18 @@ class Contexts:
                 "certificate in key= or behind the certificate, and without a password"
             ) from None
 
-    def dial(self, sock: socket.socket, host: str) -> "TlsSocket":
-        """Return the encrypted side of a connection to ``host``. Raises ``OSError``."""
-        return _wrap(self._dialing, sock, host)
-
-    def answer(self, sock: socket.socket) -> "TlsSocket":
-        """Return the encrypted side of a connection that another node opens. Raises ``OSError``."""
-        return _wrap(self._answering, sock, None)
+    def wrap(self, sock: socket.socket, host: str | None = None) -> "TlsSocket":
+        """Encrypt a connection to ``host``, or else an incoming one. Raises ``OSError``."""
+        context = self._answering if host is None else self._dialing
+        sock.setblocking(False)
+        try:
+            found = context.wrap_socket(
+                sock, server_side=host is None, server_hostname=host, do_handshake_on_connect=False
+            )
+        except ValueError as error:  # the host or the socket cannot be used
+            raise OSError(str(error)) from None
+        assert isinstance(found, TlsSocket)
+        return found
 
 
 def _context(side: Any, files: Tls) -> ssl.SSLContext:
@@ -105,18 +111,6 @@ def _context(side: Any, files: Tls) -> ssl.SSLContext:
     context.load_cert_chain(files.cert, files.key, password="")  # else OpenSSL would ask for one
     context.sslsocket_class = TlsSocket
     return context
-
-
-def _wrap(context: ssl.SSLContext, sock: socket.socket, host: str | None) -> "TlsSocket":
-    sock.setblocking(False)
-    try:
-        found = context.wrap_socket(
-            sock, server_side=host is None, server_hostname=host, do_handshake_on_connect=False
-        )
-    except ValueError as error:  # the host or the socket cannot be used
-        raise OSError(str(error)) from None
-    assert isinstance(found, TlsSocket)
-    return found
 
 
 class TlsSocket(ssl.SSLSocket):
@@ -135,32 +129,23 @@ class TlsSocket(ssl.SSLSocket):
         self.lock = RLock()  # now, because ``wrap_socket`` reads already
         return self
 
-    def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
-        """Return what has arrived. Raises ``BlockingIOError`` if that is nothing yet."""
+    def _attempt[T](self, operation: Callable[..., T], *args: Any) -> T:
+        """Call a method of ``SSLSocket``. Raises ``BlockingIOError`` if it would have to wait."""
         try:
             with self.lock:
-                return super().recv(buflen, flags)
+                return operation(*args)
         except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise BlockingIOError from None
+
+    def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
+        return self._attempt(super().recv, buflen, flags)
 
     def recv_into(self, buffer: Any, nbytes: int | None = None, flags: int = 0) -> int:
-        """Put what has arrived into a buffer.
-
-        More may be ``pending``, which no poll reports.
-        """
-        try:
-            with self.lock:
-                return super().recv_into(buffer, nbytes, flags)
-        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
-            raise BlockingIOError from None
+        """Put what has arrived into a buffer. More may be ``pending``, which no poll reports."""
+        return self._attempt(super().recv_into, buffer, nbytes, flags)
 
     def send(self, data: Any, flags: int = 0) -> int:
-        """Send the beginning of the data, and return its length."""
-        try:
-            with self.lock:
-                return super().send(memoryview(data)[:ENCRYPT_BYTES], flags)
-        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
-            raise BlockingIOError from None
+        return self._attempt(super().send, memoryview(data)[:ENCRYPT_BYTES], flags)
 
 
 def failure(error: OSError) -> str:

@@ -84,7 +84,7 @@ def unregister_name(name: Any) -> None:
     node, key = current().node, _key_of(name)
     request: Any = Release(key)
     face: Any = gen_server.call(server_of(node), request, timeout=None)
-    peers = _connected()
+    peers = connected(node)
     try:
         if face is None:
             ask(peers[:1], ":global.unregister_name", key.value)
@@ -105,8 +105,9 @@ def whereis_name(name: Any) -> Pid | None:
     claim = held.machine.claims.get(key)
     if claim is not None and claim.held:
         return claim.holder
+    peers = connected(node)
     try:
-        (found,) = ask(_connected()[:1], ":global.whereis_name", key.value)
+        (found,) = ask(peers[:1], ":global.whereis_name", key.value)
     except NotNow as error:
         raise NodeError(f"whereis_name({shown(name)}): {error}") from None
     return None if is_free(node, found) else held.holder(found)
@@ -170,21 +171,11 @@ def _key_of(name: Any) -> Name:
     return Name.of(name, "name")
 
 
-def _connected() -> list[str]:
-    try:
-        return connected(current().node)
-    except NotNow as error:
-        raise NodeError(str(error)) from None
-
-
 def _places(nodes: Any) -> list[str]:
     node = current().node
     beams_of(node)
     if nodes is None:
-        try:
-            return cluster(node)
-        except NotNow as error:
-            raise NodeError(str(error)) from None
+        return cluster(node)
     if not is_list(nodes) or not all(map(is_node_name, nodes)):
         raise BadArgument(f"nodes={shown(nodes)}; expected a list of node names")
     return [*nodes]

@@ -5,9 +5,9 @@ types that terms have in Python, ``Union``, ``Literal``, enums, and other such c
 """
 
 import enum
-import types
 import typing
 from collections.abc import Callable, Iterable
+from functools import cached_property
 from typing import Any, Final, Literal, TypeVar, Union, get_args, get_origin
 from weakref import WeakValueDictionary
 
@@ -23,10 +23,8 @@ from otpy.terms.values import LARGEST_FLOAT, is_tuple, type_of
 # and attrs generate. If these change, a valid class is refused as an Elixir struct. Check with
 # tests/beam/test_values.py.
 
-T = TypeVar("T")
 STRUCT: Final = Atom("__struct__")  # the key of a struct's module
 _FORM: Final = "__beam_form__"  # the attribute of a class that has its ``Form``
-_UNIONS: Final = (Union, types.UnionType)
 
 # The classes of structs by module. They are declared once in a program, as all classes are.
 _STRUCTS: WeakValueDictionary[str, type[Any]] = WeakValueDictionary()
@@ -53,25 +51,22 @@ class TypeMismatch(Exception):
 class Form:
     """The term for the objects of a class: a tuple with a tag, or a struct of a module."""
 
-    __slots__ = ("_hints", "fields", "is_struct", "kind", "required", "word")
-
     def __init__(self, kind: type[Any], word: Atom, is_struct: bool) -> None:
         self.kind = kind
         self.word = word
         self.is_struct = is_struct
         self.fields, self.required = _fields(kind)
-        self._hints: dict[str, Any] | None = None
+
+    @cached_property  # an annotation may name a class that is defined later
+    def hints(self) -> dict[str, Any]:
+        try:
+            return typing.get_type_hints(self.kind)
+        except Exception as error:  # noqa: BLE001 - an annotation may be any expression
+            raise TypeMismatch(f"the annotations of {self.kind.__qualname__}: {error}") from None
 
     def made(self, given: Iterable[tuple[str, Any]]) -> Any:
         """Return the object with these fields. Raises ``TypeMismatch``."""
-        hints = self._hints
-        if hints is None:  # not before the first use: an annotation may name a later class
-            try:
-                hints = self._hints = typing.get_type_hints(self.kind)
-            except Exception as error:  # noqa: BLE001 - an annotation may be any expression
-                raise TypeMismatch(
-                    f"the annotations of {self.kind.__qualname__}: {error}"
-                ) from None
+        hints = self.hints
         values: dict[str, Any] = {}
         for name, value in given:
             try:
@@ -105,7 +100,7 @@ def _fields(kind: Any) -> tuple[tuple[str, ...], frozenset[str]]:
     )
 
 
-def tagged(tag: str) -> Callable[[type[T]], type[T]]:
+def tagged[T](tag: str) -> Callable[[type[T]], type[T]]:
     """Return a class decorator that maps a dataclass to a tuple that begins with an atom.
 
     For example, with ``@tagged("put")``, your ``Put(key, value)`` stands for
@@ -158,7 +153,7 @@ def tagged(tag: str) -> Callable[[type[T]], type[T]]:
     return declare
 
 
-def struct(module: str) -> Callable[[type[T]], type[T]]:
+def struct[T](module: str) -> Callable[[type[T]], type[T]]:
     """Return a class decorator that maps a dataclass to a struct of an Elixir module.
 
     For example, with ``@struct("Shop.Order")``, your ``Order(id=1)`` is sent as
@@ -222,7 +217,7 @@ def struct_of(found: dict[Any, Any]) -> Any:
 
 def names_form(annotation: Any) -> bool:
     """Return whether an annotation names a class with a form, alone or in a union."""
-    if get_origin(annotation) in _UNIONS:
+    if get_origin(annotation) is Union:
         return any(map(names_form, get_args(annotation)))
     return isinstance(annotation, type) and form_of(annotation) is not None
 
@@ -290,7 +285,7 @@ def _fit_enum(value: Any, annotation: type[enum.Enum]) -> Any:
 
 def _fit_generic(value: Any, annotation: Any, origin: Any) -> Any:
     args = get_args(annotation)
-    if origin in _UNIONS:
+    if origin is Union:
         return _fit_union(value, annotation, args)
     if origin in (typing.Annotated, typing.Final):
         return fit(value, args[0])
@@ -346,7 +341,7 @@ def _shown_form(form: Form) -> str:
 
 
 def _shown(annotation: Any) -> str:
-    if get_origin(annotation) in _UNIONS:
+    if get_origin(annotation) is Union:
         return " or ".join(map(_shown, get_args(annotation)))
     if not isinstance(annotation, type):
         return str(annotation)

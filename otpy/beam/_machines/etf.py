@@ -818,7 +818,11 @@ def _bytes_of(text: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError:
-        return _escaped(text)
+        pass  # it may have been a binary that is not UTF-8
+    try:
+        return to_bytes(text)
+    except UnicodeEncodeError:
+        raise _Refused(f"the str {shown(text, 80)} is not valid Unicode") from None
 
 
 def _put_long(out: bytearray, text: str) -> None:
@@ -828,14 +832,6 @@ def _put_long(out: bytearray, text: str) -> None:
     for at in range(0, len(text), TEXT_STEP):
         out += _bytes_of(text[at : at + TEXT_STEP])
     _HEAD.pack_into(out, start, BINARY, len(out) - start - _HEAD.size)
-
-
-def _escaped(text: str) -> bytes:
-    """Return the bytes of a string that is not valid Unicode because it was a binary."""
-    try:
-        return to_bytes(text)
-    except UnicodeEncodeError:
-        raise _Refused(f"the str {shown(text, 80)} is not valid Unicode") from None
 
 
 def _frozen(key: Any) -> Any:

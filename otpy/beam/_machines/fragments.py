@@ -29,24 +29,29 @@ UNFINISHED_FRAMES = 4  # all unfinished frames together may be as long as this m
 LEAST_UNFINISHED = 16 << 20  # bytes that they may have in any case, because many senders take turns
 OVERHEAD = 256  # bytes for which a fragment counts besides its contents
 _PLACE = Struct(">QQ")
-_SIZE = Struct(">I")
+SIZE: Final = Struct(">I")  # the length that precedes a frame
 _CUT: Final = tuple(
     HEADER + bytes((104, arity, 97, tag))  # the beginning of the control message, a tuple
     for arity, tag in ((3, SEND), (4, REG_SEND), (3, ALIAS_SEND))
 )
 
 
+def spans(frames: bytes | bytearray) -> Iterator[tuple[int, int]]:
+    """Yield where each frame begins and ends, without the length that stands before it."""
+    end = 0
+    while end < len(frames):
+        start = end + SIZE.size
+        end = start + int(SIZE.unpack_from(frames, end)[0])
+        yield start, end
+
+
 def cut(frames: bytes | bytearray, number: int) -> Iterator[bytes | bytearray]:
     """Yield frames, which have their lengths before them, in pieces that can be sent by turns."""
-    at = 0
-    while at < len(frames):
-        start = at + _SIZE.size
-        end = start + int(_SIZE.unpack_from(frames, at)[0])
+    for start, end in spans(frames):
         if end - start <= FRAGMENT_BYTES or not frames.startswith(_CUT, start):
-            yield frames[at:end]
+            yield frames[start - SIZE.size : end]
         else:
             yield from _fragments(memoryview(frames)[start + len(HEADER) : end], number)
-        at = end
 
 
 def _fragments(content: memoryview, number: int) -> Iterator[bytes]:
@@ -55,7 +60,7 @@ def _fragments(content: memoryview, number: int) -> Iterator[bytes]:
         place = _PLACE.pack(number, count - index)
         head = LATER + place if index else FIRST + place + b"\0"
         part = content[index * FRAGMENT_BYTES : (index + 1) * FRAGMENT_BYTES]
-        yield b"".join((_SIZE.pack(len(head) + len(part)), head, part))
+        yield b"".join((SIZE.pack(len(head) + len(part)), head, part))
 
 
 @dataclass(slots=True)

@@ -8,11 +8,10 @@ example those of the calls between two processes. So the parts that stay the sam
 The requests of such calls differ by the same reference and by what follows it.
 """
 
-from struct import Struct
 from typing import Any, Final
 
 from otpy.beam._machines.etf import BadTerm, Codec, ImproperList, Output, remember
-from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER
+from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, SIZE, spans
 from otpy.beam._machines.link import (
     ALIAS,
     ALIAS_SEND,
@@ -30,7 +29,6 @@ from otpy.terms.values import is_tuple
 
 VERSION: Final = b"\x83"  # before each term of a frame, if the other node knows no fragments
 PASS_THROUGH: Final = b"p" + VERSION  # begins such a frame
-SIZE: Final = Struct(">I")  # the length that precedes a frame
 NO_SIZE: Final = bytes(SIZE.size)
 LARGEST_FRAME = 1 << 30  # bytes of a frame that can be sent
 LONGEST_REMEMBERED = 1_024  # bytes of a control message that is remembered
@@ -88,18 +86,14 @@ class Frames:
 
     def passed_through(self, frames: bytes | bytearray) -> bytes:
         """Return packed frames as they are for a node that knows no fragments."""
-        frames, parts, at = bytes(frames), list[bytes](), 0
-        while at < len(frames):
-            start = at + 4
-            at = end = start + int.from_bytes(frames[at:start], "big")
-            if frames.startswith(HEADER, start):
-                start += len(HEADER)
-                _, place = self._codec.term_at(frames, start)
-                message = VERSION + frames[place:end] if place < end else b""
-                frame = PASS_THROUGH + frames[start:place] + message
-                parts += (len(frame).to_bytes(4, "big"), frame)
-            else:
-                parts.append(frames[start - 4 : end])
+        frames, parts = bytes(frames), list[bytes]()
+        for start, end in spans(frames):
+            frame = frames[start:end]
+            if frame.startswith(HEADER):
+                _, place = self._codec.term_at(frame, len(HEADER))
+                message = VERSION + frame[place:] if place < len(frame) else b""
+                frame = PASS_THROUGH + frame[len(HEADER) : place] + message
+            parts += (SIZE.pack(len(frame)), frame)
         return b"".join(parts)
 
     def _control_term(self, control: tuple[Any, ...]) -> bytes:

@@ -199,12 +199,9 @@ class BeamLink:
         elif kind == "call":
             self._check_name(dest)
         self.calls[ref] = PendingCall(sender, dest, kind)
-        from_ = (sender, ImproperList((ALIAS,), ref))
         if kind == "call":
-            body: Any = (CALL, from_, request)
-        else:
-            body = (SYSTEM, from_, request_out(kind, request))
-        return [((MONITOR, sender, whom(dest), ref),), message(sender, dest, body)]
+            return call_frames(sender, dest, ref, CALL, request)
+        return call_frames(sender, dest, ref, SYSTEM, request_out(kind, request))
 
     def _cancel(self, signal: CancelCallSignal) -> list[Frame]:
         if self.calls.pop(signal.ref, None) is None:
@@ -266,10 +263,8 @@ class BeamLink:
             case (_, (Ref() as token, ExternalFun(module, function), args)):
                 rex = At("rex", self.peer)
                 self.calls[ref] = PendingCall(sender, rex, "function", token)
-                from_ = (sender, ImproperList((ALIAS,), ref))
                 request = (Atom("call"), module, function, [*args], Atom("user"))
-                asked = message(sender, rex, (CALL, from_, request))
-                return [((MONITOR, sender, whom(rex), ref),), asked]
+                return call_frames(sender, rex, ref, CALL, request)
             case _:
                 text = f"{self.peer} is a BEAM, and runs no functions of Python"
                 raise NotSendable("function", f"{text}; name one of its own, such as 'Enum.sum'")
@@ -316,7 +311,8 @@ class BeamLink:
 
     def _on_monitor(self, control: tuple[Any, ...]) -> Inward:
         before = self.take_held() if self.held is not None else []
-        _, sender, dest, ref = _checked(control)
+        _expect(control, Pid, (Pid, Atom), Ref)
+        _, sender, dest, ref = control
         if dest != NET_KERNEL:
             self.held = MonitorSignal(sender, self._dest(dest), ref)
         return before, []
@@ -333,7 +329,8 @@ class BeamLink:
         return dest
 
     def _on_demonitor(self, control: tuple[Any, ...], _: Any) -> Inward:
-        _, sender, _, ref = _checked(control)
+        _expect(control, Pid, (Pid, Atom), Ref)
+        _, sender, _, ref = control
         if self.held is not None and self.held.ref == ref:
             self.held = None
             return NOTHING
@@ -459,14 +456,6 @@ class BeamLink:
         return [ReplySignal(caller, ref, ok, value)], [over]
 
 
-def _checked(control: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return the control message of a monitor if it has the right form; else ``ValueError``."""
-    kinds = tuple(map(type, control[1:]))
-    if kinds not in _OF_MONITORS:
-        raise ValueError(f"control message {control!r:.80}")
-    return control
-
-
 def _expect(control: tuple[Any, ...], *kinds: type | tuple[type, ...]) -> None:
     """Raise ``ValueError`` unless the elements of a control message have these types."""
     if len(control) <= len(kinds) or not all(map(isinstance, control[1:], kinds)):
@@ -523,6 +512,12 @@ def message(sender: Pid, dest: Pid | At | Ref, body: Any) -> Frame:
     return (SEND, UNUSED, dest), body
 
 
+def call_frames(caller: Pid, dest: Pid | At, ref: Ref, word: Atom, request: Any) -> list[Frame]:
+    """Return the frames of a call: see rule 2."""
+    body = (word, (caller, ImproperList((ALIAS,), ref)), request)
+    return [((MONITOR, caller, whom(dest), ref),), message(caller, dest, body)]
+
+
 def _of_net_kernel(body: Any) -> list[Frame]:
     """Answer a call of ``net_kernel``; "is_auth" comes from ``Node.ping``."""
     match body:
@@ -552,34 +547,19 @@ _OUTWARD: Final[dict[type, Callable[[BeamLink, Any], list[Frame]]]] = {
     SpawnSignal: BeamLink._spawn,
     SpawnedSignal: BeamLink._spawned,
 }
+_PAYLOADS: Final = (PAYLOAD_EXIT, PAYLOAD_EXIT_TT, PAYLOAD_EXIT2, PAYLOAD_EXIT2_TT)
+_EXITS_WITH_PAYLOAD: Final = (*_PAYLOADS, PAYLOAD_MONITOR_EXIT)
+_OF_LINKS: Final = (EXIT, EXIT_TT, PAYLOAD_EXIT, PAYLOAD_EXIT_TT)
 _INWARD: Final[dict[int, Callable[[BeamLink, tuple[Any, ...], Any], Inward]]] = {
     LINK: BeamLink._on_link,
-    SEND: BeamLink._on_send,
-    SEND_TT: BeamLink._on_send,
-    SEND_SENDER: BeamLink._on_send,
-    SEND_SENDER_TT: BeamLink._on_send,
-    REG_SEND: BeamLink._on_reg_send,
-    REG_SEND_TT: BeamLink._on_reg_send,
-    ALIAS_SEND: BeamLink._on_alias_send,
-    ALIAS_SEND_TT: BeamLink._on_alias_send,
-    EXIT: BeamLink._on_exit,
-    EXIT_TT: BeamLink._on_exit,
-    EXIT2: BeamLink._on_exit,
-    EXIT2_TT: BeamLink._on_exit,
-    PAYLOAD_EXIT: BeamLink._on_exit,
-    PAYLOAD_EXIT_TT: BeamLink._on_exit,
-    PAYLOAD_EXIT2: BeamLink._on_exit,
-    PAYLOAD_EXIT2_TT: BeamLink._on_exit,
     UNLINK: BeamLink._on_old_unlink,
     UNLINK_ID: BeamLink._on_unlink,
     UNLINK_ID_ACK: BeamLink._on_unlink_ack,
     DEMONITOR: BeamLink._on_demonitor,
-    MONITOR_EXIT: BeamLink._on_monitor_exit,
-    PAYLOAD_MONITOR_EXIT: BeamLink._on_monitor_exit,
-    SPAWN_REQUEST: BeamLink._on_spawn_request,
-    SPAWN_REQUEST_TT: BeamLink._on_spawn_request,
+    **dict.fromkeys((SEND, SEND_TT, SEND_SENDER, SEND_SENDER_TT), BeamLink._on_send),
+    **dict.fromkeys((REG_SEND, REG_SEND_TT), BeamLink._on_reg_send),
+    **dict.fromkeys((ALIAS_SEND, ALIAS_SEND_TT), BeamLink._on_alias_send),
+    **dict.fromkeys((EXIT, EXIT_TT, EXIT2, EXIT2_TT, *_PAYLOADS), BeamLink._on_exit),
+    **dict.fromkeys((MONITOR_EXIT, PAYLOAD_MONITOR_EXIT), BeamLink._on_monitor_exit),
+    **dict.fromkeys((SPAWN_REQUEST, SPAWN_REQUEST_TT), BeamLink._on_spawn_request),
 }
-_OF_MONITORS: Final = ((Pid, Pid, Ref), (Pid, Atom, Ref))
-_PAYLOADS: Final = (PAYLOAD_EXIT, PAYLOAD_EXIT_TT, PAYLOAD_EXIT2, PAYLOAD_EXIT2_TT)
-_EXITS_WITH_PAYLOAD: Final = (*_PAYLOADS, PAYLOAD_MONITOR_EXIT)
-_OF_LINKS: Final = (EXIT, EXIT_TT, PAYLOAD_EXIT, PAYLOAD_EXIT_TT)

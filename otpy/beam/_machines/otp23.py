@@ -15,13 +15,12 @@ do not connect with it.
 from typing import Final
 
 from otpy.beam._machines import etf
-from otpy.beam._machines.fragments import HEADER
+from otpy.beam._machines.fragments import HEADER, spans
 from otpy.beam._machines.link import ALIAS_SEND
 from otpy.terms.errors import NotSendable
 
 MAX_REF_WORDS = 3  # words of a reference
 TO_ALIAS: Final = HEADER + bytes((etf.SMALL_TUPLE, 3, etf.SMALL_INTEGER, ALIAS_SEND))
-_SIZE = 4  # bytes of the length before a frame
 
 # Bytes behind the tags of terms. What a tuple, list, map or fun contains follows as further terms.
 _FIXED: Final = {
@@ -54,24 +53,17 @@ _COUNTED: Final = {
 
 def check(frames: bytes | bytearray) -> None:
     """Raise ``NotSendable`` if frames contain an identifier that is too long for OTP 23."""
-    at = 0
-    while at < len(frames):
-        start = at + _SIZE
-        at = start + int.from_bytes(frames[at:start], "big")
-        _check_terms(frames, start + (len(HEADER) if frames.startswith(HEADER, start) else 1), at)
-
-
-def _check_terms(data: bytes | bytearray, at: int, end: int) -> None:
-    while at < end:
-        tag = data[at]
-        at += 1
-        size = _FIXED.get(tag)
-        if size is not None:
-            at += size
-        elif tag in _COUNTED:
-            at = _after(data, at, tag)
-        else:
-            at = _check_identifier(data, at, tag)
+    for start, end in spans(frames):
+        at = start + (len(HEADER) if frames.startswith(HEADER, start) else 1)
+        while at < end:
+            tag = frames[at]
+            at += 1
+            if tag in _FIXED:
+                at += _FIXED[tag]
+            elif tag in _COUNTED:
+                at = _after(frames, at, tag)
+            else:
+                at = _check_identifier(frames, at, tag)
 
 
 def _after(data: bytes | bytearray, at: int, tag: int) -> int:

@@ -128,13 +128,10 @@ def _crash(error: Any, stacktrace: list[Any]) -> Crash:
         message = ", ".join(parts)
     lines = "\n".join(f"  {_line(frame)}" for frame in stacktrace[:MAX_FRAMES])
     found = _ERROR.fullmatch(message)
-    if found is not None and _is_python(stacktrace):
+    is_python = stacktrace and is_tuple(stacktrace[0]) and stacktrace[0][:1] == (_PYTHON,)
+    if found is not None and is_python:
         return Crash(found[1], found[2], lines)
     return Crash(str(error.get("__struct__")), message, lines)
-
-
-def _is_python(stacktrace: list[Any]) -> bool:
-    return bool(stacktrace) and is_tuple(stacktrace[0]) and stacktrace[0][:1] == (_PYTHON,)
 
 
 def _line(frame: Any) -> str:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from otpy.beam._machines import link
 from otpy.beam._machines.etf import ImproperList
-from otpy.beam._machines.link import ALIAS, CALL, DEMONITOR, MONITOR, Frame, message
+from otpy.beam._machines.link import CALL, DEMONITOR, Frame, call_frames
 from otpy.terms.atom import Atom
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
@@ -27,10 +27,8 @@ class Question:
 
     def frames(self) -> list[Frame]:
         """Return the frames that ask."""
-        tag = ImproperList((ALIAS,), self._ref)
         function = (Atom("call"), Atom("erlang"), Atom("system_info"), [Atom("otp_release")])
-        request = (CALL, (self._me, tag), (*function, Atom("user")))
-        return [((MONITOR, self._me, REX, self._ref),), message(self._me, self._to, request)]
+        return call_frames(self._me, self._to, self._ref, CALL, (*function, Atom("user")))
 
     def end(self) -> list[Frame]:
         """Return the frame that ends the monitor of the server."""
