@@ -235,7 +235,6 @@ class Readers:
                 is_empty = self.read([(sock.fileno(), READABLE)])
 
     def close(self, rid: bytes) -> None:
-        """Close the socket of a link, if it has one."""
         if (sock := self.sockets.pop(rid, None)) is not None:
             self.ready.pop(sock.fileno(), None)
             if self.switched.pop(sock.fileno(), None) is not None:

@@ -43,6 +43,5 @@ class KernelExitWatch:
                 os.close(file)
 
     def close(self) -> None:
-        """Stop watching all peers."""
         for node in list(self.files):
             self.forget(node)

@@ -29,8 +29,6 @@ SILENT_STEPS = 6
 
 
 class Exits:
-    """Detects the exits of a node's peers, tells the other peers, and reports the exits locally."""
-
     def __init__(self, mesh: "Mesh") -> None:
         self.mesh = mesh
         self.kernel = mesh.wire.exit_watch

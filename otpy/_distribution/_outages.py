@@ -46,8 +46,6 @@ class Outage(msgspec.Struct):
 
 
 class Outages:
-    """The outages that one mesh sees."""
-
     def __init__(self, mesh: "Mesh") -> None:
         self.mesh = mesh
         self.outages: dict[str, Outage] = {}

@@ -34,7 +34,6 @@ def _numbers(version: str) -> list[int]:
 
 
 def is_too_old(version: str) -> bool:
-    """Return whether a version, such as "0.8.0", is older than ``OLDEST_RELEASE``."""
     return _numbers(version) < _numbers(OLDEST_RELEASE)
 
 
@@ -59,7 +58,6 @@ class Releases:
             raise IncompatibleNodeError(self.conflict)
 
     def ask(self, names: list[str], seconds: float) -> None:
-        """Ask peers for their version, and wait for the answers."""
         answers = erpc.multicall(names, eval, "__import__('otpy').__version__", timeout=seconds)
         for name, (outcome, version) in zip(names, answers, strict=True):
             if outcome == "ok" and is_too_old(version):

@@ -107,7 +107,6 @@ class Connection:
 
     @property
     def is_awaited(self) -> bool:
-        """True if the other node, a caller or a signal waits for the session."""
         return self.in_id is not None or bool(self.callers or self.waiting)
 
     @property
@@ -116,7 +115,6 @@ class Connection:
         return self.address.partition("#")[0]
 
     def control(self, data: bytes) -> None:
-        """Send a control frame if this node's link is open."""
         if self.link is not None:
             self.link.control(data)
 
@@ -403,7 +401,6 @@ class Connection:
     # The session.
 
     def check_silence(self, now: float, limit: float) -> None:
-        """End the session if the other node has been silent for ``limit`` seconds."""
         if self.session is not None:
             self._carry_out(self.session.silent(now, limit))
 

@@ -32,7 +32,6 @@ OR_REMOVE = "or remove it: a new one is made, which nodes with the old cookie re
 
 
 def cookie_for_test() -> str:
-    """Return a new cookie for the nodes of a test."""
     return TEST_PREFIX + secrets.token_hex(32)
 
 

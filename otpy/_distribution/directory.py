@@ -129,14 +129,11 @@ def user_directories(suffix: str = "") -> "list[Directory]":
 
 
 class _EntryFile(msgspec.Struct, frozen=True):
-    """The content of one file."""
-
     file: Path
     text: str
     entry: Entry
 
     def runs(self) -> bool:
-        """Return whether the node of the entry is running."""
         pid = self.entry.pid
         if self.text.endswith(LOCKED) or pid == os.getpid():
             try:

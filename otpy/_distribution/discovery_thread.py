@@ -200,7 +200,6 @@ class DiscoveryThread:
         self._ending.set()
 
     def close(self) -> None:
-        """Stop the thread and close the opened strategies."""
         self._ending.set()
         thread = self._thread
         if thread is not None and thread is not threading.current_thread():

@@ -34,7 +34,6 @@ class FileLock:
         return self._file is not None
 
     def leave(self) -> None:
-        """Unlock the file, if it is locked."""
         with _CHANGING:
             file, self._file = self._file, None
             if file is None:

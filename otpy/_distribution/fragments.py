@@ -57,7 +57,6 @@ class Growing:
         self._memory = raw_bytes.writable(self._bytes)
 
     def add(self, piece: memoryview | bytes) -> None:
-        """Append a piece. Raises ``FragmentError`` if it is too long."""
         count = len(piece)
         if count > self.size - self.filled:
             raise FragmentError(f"{count} bytes; only {self.size - self.filled} are missing")
@@ -106,7 +105,6 @@ class Passing:
         self.first = self.last = b""
 
     def add(self, piece: memoryview) -> None:
-        """Count a piece. Raises ``FragmentError`` if it is too long."""
         if len(piece) > self.size - self.filled:
             raise FragmentError(f"{len(piece)} bytes; only {self.size - self.filled} are missing")
         self.first = self.first or piece.tobytes()

@@ -144,7 +144,6 @@ def run_head(sender: Pid, dest: Pid | At, cast: bool) -> bytes:
 
 
 def encode_run(head: bytes, bodies: Sequence[bytes]) -> bytes:
-    """The bytes of a ``Stream`` from its head and encoded bodies."""
     return join([head, len(bodies).to_bytes(4, "big"), *bodies])
 
 

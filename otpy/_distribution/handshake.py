@@ -71,7 +71,6 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def creation(self) -> Creation:
-        """The incarnation of the node that sent the hello."""
         return Creation(self.started, self.name, self.bits)
 
 
@@ -115,7 +114,6 @@ def read_hello(data: bytes, me: str, barred_start: int | None = None) -> Hello |
 
 
 def wrong_node(name: str, wanted: str) -> str:
-    """Return the text with which node ``name`` refuses a hello addressed to another node."""
     return f"this is {name}, not {wanted}"
 
 

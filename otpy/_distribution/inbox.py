@@ -184,7 +184,6 @@ class DeferredSignal:
         self.signal = opened(self.signal)
 
     def step(self) -> bool:
-        """Return that nothing is left to read."""
         return True
 
     def hand_in(self, node: Node, peer: str) -> None:
@@ -248,7 +247,6 @@ class Large:
         return True
 
     def end(self, value: Any) -> None:
-        """Stop reading and use ``value`` as the payload."""
         self.value, self.begin, self.steps, self.parts = value, None, None, []
         self.salvage = None
 
@@ -362,7 +360,6 @@ class Inbox:
             self.wire.later(0.0, self._go_on)
 
     def _read_apart(self, item: Large | DeferredSignal) -> None:
-        """Have another thread read an item, and go on with it then."""
         item.away = True
 
         def read() -> None:

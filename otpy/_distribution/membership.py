@@ -67,7 +67,6 @@ class Membership:
         self.was_script = False  # whether this node counted as a script in its latest report
 
     def start(self) -> None:
-        """Begin to send M frames, and to check for overlapping partitions."""
         self._send_members_to_all()
         if self.settle is not None:
             self._check_overlaps(self.settle / 5)

@@ -95,7 +95,6 @@ class Network:
         self._let_go()
 
     def heal(self) -> None:
-        """Undo every cut."""
         self.cuts.clear()
         self._let_go()
 
@@ -163,7 +162,6 @@ class Network:
         return when
 
     def fire(self, now: float) -> None:
-        """Run the jobs that are due."""
         while True:
             with self.lock:
                 if not self.heap or self.heap[0][0] > now:
@@ -175,7 +173,6 @@ class Network:
             entry[2]()
 
     def begin(self) -> None:
-        """Start the network's thread, except in a simulation."""
         with self.changed:
             if self._thread is None and not self.simulated:
                 self._thread = threading.Thread(target=self._main, name="otpy-net", daemon=True)
@@ -243,8 +240,6 @@ class NetworkFinding:
 
 
 class MemoryLink:
-    """An outgoing connection."""
-
     refused = False  # an address without a node does not answer
 
     def __init__(
@@ -300,7 +295,6 @@ class MemoryLink:
         """Do nothing, because a simulation has no sockets."""
 
     def wanted(self) -> None:
-        """Schedule a job that sends the queued frames."""
         if not self.flushing:
             self.flushing = True
             self.transport.soon(self._flush)
@@ -344,8 +338,6 @@ class MemoryExitWatch:
 
 
 class MemoryTransport:
-    """The connections of one node."""
-
     readers: None = None  # a simulation has no sockets
 
     def __init__(self, network: Network, handler: Handler) -> None:
@@ -370,7 +362,6 @@ class MemoryTransport:
         return port
 
     def start(self, name: str) -> None:
-        """Start the network's thread, if it does not run yet."""
         self.name = name
         self.network.begin()
 
@@ -435,7 +426,6 @@ class MemoryTransport:
     send = push
 
     def arrived(self, link: MemoryLink, data: bytes) -> None:
-        """Handle a frame from a node that connected to this one."""
         if self.open and not link.lost:
             self.handler.on_inbound(link.rid, data)
 

@@ -107,7 +107,6 @@ class Mesh:
     # The ``Router`` protocol, from any thread. Its other methods are those of ``routing``.
 
     def nodes(self, which: NodeType = "visible") -> list[str]:
-        """The connected nodes, by name."""
         connected = list(self.connected.items())  # copied, because the I/O thread changes it
         return sorted(name for name, connection in connected if is_of(which, connection.hidden))
 
@@ -294,7 +293,6 @@ class Mesh:
         return name in self.refused or self.membership.is_excluded(name)
 
     def may_open(self, name: str) -> bool:
-        """Return whether a link to a node may be opened at all."""
         return not (self.is_blocked(name) or self.dialing.draining or self.stopped)
 
     def may_dial(self, name: str) -> bool:
@@ -305,7 +303,6 @@ class Mesh:
         return self.may_open(name) and self.dialing.may(name, self.node.clock.now())
 
     def _connection(self, name: str, address: str) -> Connection:
-        """The connection with a node, made if it is new, with ``address`` as its address."""
         connection = self.connections.get(name)
         if connection is None:
             self._forget_departed()
@@ -314,7 +311,6 @@ class Mesh:
         return connection
 
     def connection_to(self, entry: Entry) -> Connection:
-        """Return the connection to a node, creating it with the entry's address if necessary."""
         return self.connections.get(entry.name) or self._connection(entry.name, entry.address)
 
     def _known(self, name: str) -> Connection | None:
@@ -525,5 +521,4 @@ class Mesh:
             connection.closed(refused)
 
     def _with(self, link: Link) -> Connection | None:
-        """The connection that has this link; None if it has another one by now."""
         return next((found for found in self.connections.values() if found.link is link), None)

@@ -69,7 +69,6 @@ Item = bytes | Run | Large
 
 
 def closed_run() -> Run:
-    """A run to which nothing can be appended."""
     nobody = Pid(0, "", 0, 0)
     run = Run(nobody, nobody, False, b"")
     run.open = False

@@ -15,7 +15,6 @@ _address = PYFUNCTYPE(c_void_p, py_object)(("PyBytes_AsString", pythonapi))
 
 
 def unfilled(size: int) -> bytes:
-    """Return a ``bytes`` object whose content is undefined."""
     made: bytes = _new(None, size)
     return made
 

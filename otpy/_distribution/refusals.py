@@ -46,14 +46,12 @@ class Refusals:
         self._why = why
 
     def closed(self, descriptor: int) -> None:
-        """Forget a closed connection, and count a refusal if its handshake failed."""
         ends = self.connections.pop(descriptor, None)
         if self._why is not None:
             self.refused(UNKNOWN if ends is None else ends.remote[0], self._why)
             self._why = None
 
     def refused(self, host: str, why: str) -> None:
-        """Count a refusal, and schedule its log line."""
         hosts = self._waiting.setdefault(why, {})
         hosts[host] = hosts.get(host, 0) + 1
         if not self._due:

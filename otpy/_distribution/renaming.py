@@ -110,7 +110,6 @@ class RenamedRouting(Routing):
 
 
 def routing_of(mesh: "Mesh") -> tuple[Routing, Renamer | None]:
-    """The routing of a mesh, and its ``Renamer`` if the node was renamed."""
     node = mesh.node
     if node.original_identity == node.creation:
         return Routing(mesh), None

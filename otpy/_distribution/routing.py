@@ -286,7 +286,6 @@ class Routing:
             run.settle(self.node, self.lock, True)
 
     def when_free(self, who: Congested, callback: Callable[[], None]) -> None:
-        """Call ``callback`` once, as soon as ``who`` is not busy."""
         with self.lock:
             if who in self.node.connections.busy:
                 self.waiters.setdefault(who, []).append(callback)
@@ -302,7 +301,6 @@ class Routing:
             self.mesh.route_later(name, signal, buffers)
 
     def queue(self, link: Link, signal: Signal, buffers: list[Buffer]) -> None:
-        """Queue one signal on a link that is up."""
         with self.lock:
             link.outbox.add(getattr(signal, "sender", None), signal.dest, buffers)
         self.wire.push(link)
@@ -345,7 +343,6 @@ class Routing:
         self.node.connections.busy[who] = None
 
     def free(self, who: Congested) -> None:
-        """Mark ``who`` as not busy and let the waiting processes go on."""
         if who in self.node.connections.busy:
             del self.node.connections.busy[who]
             self._notify_free(who)

@@ -142,7 +142,6 @@ class OpenDirectory:
         return sorted(merged(answers), key=lambda entry: entry.name)
 
     def get(self, name: str) -> Entry | None:
-        """The entry of a live node; None if there is none."""
         for table in self.tables:
             entry = table.get(name)
             if entry is not None:

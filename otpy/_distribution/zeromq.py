@@ -181,8 +181,6 @@ def _event(monitor: Any) -> tuple[int, int]:
 
 
 class ZeroLink:
-    """An outgoing connection."""
-
     def __init__(self, wire: "Wire", address: str, rid: bytes, lock: OutboxLock) -> None:
         self.wire = wire
         address, _, self.server_key = address.partition("#")
@@ -264,7 +262,6 @@ class ZeroLink:
         return True
 
     def control(self, data: bytes) -> None:
-        """Send one control frame, as soon as the socket takes it."""
         self.controls.append(data)
         self.send_controls()
 
@@ -347,7 +344,6 @@ class ZeroLink:
                 return
 
     def send_first(self, data: bytes) -> bool:
-        """Send a signal now if nothing is queued; return whether it was sent."""
         items = self.outbox.items
         if self.lock._is_owned():  # a destructor has interrupted this thread while it was sending
             return False
@@ -555,7 +551,6 @@ class Wire:
         self.events.register(fd, events)
 
     def poll_no_more(self, fd: int) -> None:
-        """Undo ``poll_for``."""
         del self.workers[fd]
         self.events.unregister(fd)
 
@@ -633,7 +628,6 @@ class Wire:
                 return port
 
     def start(self, name: str) -> None:
-        """Start the scheduler's thread and serve the sockets on it."""
         self.refusals.node = name
         self.sched.begin()
         self._begun = True
@@ -651,14 +645,12 @@ class Wire:
         self.serving.wakeup()
 
     def send(self, link: Any) -> None:
-        """Send the queue of a link on the calling thread."""
         link.push()
 
     def wake(self) -> None:
         self._waker.wakeup()
 
     def stop(self, last: Callable[[], None] | None = None, timeout: float = 2.0) -> None:
-        """Run ``last`` on the I/O thread, then close every socket."""
         if not self._begun:
             self.close_all()
         elif not self._over:
@@ -680,7 +672,6 @@ class Wire:
         return ZeroLink(self, address, b"\1" + os.urandom(11), lock)
 
     def watch(self, link: ZeroLink) -> None:
-        """Poll the sockets of a link."""
         self.links[link] = None
         self.poll_more(link)
         self._poll(link.monitor_fd, lambda: self._read_monitor(link))
@@ -750,7 +741,6 @@ class Wire:
         return self.events.poll(ceil(seconds * 1000))
 
     def serve(self, events: list[tuple[int, int]]) -> None:
-        """Read and send, on the thread whose turn it is."""
         if self.readers.switched:
             self._guarded(self.readers.read, events)
         if self.unread:

@@ -99,7 +99,6 @@ class HordeTasks:
         self.failure = ""  # the error of the node that was last removed from ``nodes``
 
     def _node(self, row_id: str = "") -> str:
-        """Choose the node to ask. Prefer one that has loaded the row's class."""
         if not self.nodes:
             raise NoNode(self.failure)
         return min(self.nodes, key=lambda x: not row_id.startswith(self.prefixes[x]))
@@ -137,7 +136,6 @@ class HordeTasks:
             yield from page["items"]
 
     def tasks(self, troubled: bool) -> Iterator[Item]:
-        """Yield all tasks of the troubled keys, or of the others."""
         for key in self.stored(troubled):
             yield from tasks_of(key)
 

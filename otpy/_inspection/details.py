@@ -158,7 +158,6 @@ def _status(node: Node, proc: Process, timeout: float) -> dict[str, Any]:
 
 
 def _events(node: Node, pid: str) -> list[dict[str, Any]]:
-    """Return the latest events about a process."""
     about = [one for one in node.events.kept.since() if one.data.get("pid") == pid]
     return [one.as_dict() for one in about[-MAX_EVENTS:]]
 

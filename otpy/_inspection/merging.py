@@ -112,7 +112,6 @@ def merged_names(answers: Iterable[Answer]) -> list[dict[str, Any]]:
 
 
 def _add(found: dict[Any, dict[str, Any]], node: str, item: dict[str, Any]) -> None:
-    """Add what a node says of a name."""
     # Only the leader of a Raft cluster knows its pid; the other members know its node.
     holder = item["node"] if item["kind"] == "raft" else item["holder"]
     known = found.get(holder)

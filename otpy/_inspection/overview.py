@@ -100,7 +100,6 @@ def _lost(node: Node) -> dict[str, dict[str, Any]]:
 
 
 def overview(node: Node) -> dict[str, Any]:
-    """Return the row of a node, with its warnings."""
     records = list(node.vitals.records.copy())
     present = node.vitals.read(node.clock.now())
     fresh = records and present.at - records[-1].at < SHORTEST_PERIOD
@@ -222,7 +221,6 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
 
 
 def _crash_loops(node: Node) -> Iterator[dict[str, Any]]:
-    """Yield the children that crash and are restarted again and again."""
     now = node.clock.wall()
     since = now - CRASH_LOOP_PERIOD
     for pid, child in node.counts.restarted.copy().items():

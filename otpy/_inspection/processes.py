@@ -70,7 +70,6 @@ def _is_part_of_otpy(code: Any) -> bool:
 
 
 def _keys(node: Node, interval: Interval | None, kind_of: KindOf) -> dict[str, Key]:
-    """Return for each column how to sort by it."""
     active = interval.active if interval is not None else {}
     names: dict[int, str] = {}
 

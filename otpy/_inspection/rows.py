@@ -56,7 +56,6 @@ def in_parts[T](items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
 
 
 def process_class_text(proc: Process, kind_of: KindOf = class_of) -> str | None:
-    """Return the text for the class of a process, or for the function that it runs."""
     kind = kind_of(proc)
     return None if kind is None else class_name(kind)
 
@@ -163,7 +162,6 @@ def os_process(proc: Process) -> dict[str, Any]:
 
 
 def restarts(node: Node, proc: Process) -> int:
-    """Return how often the child that runs as this process was started again."""
     child = node.counts.restarted.get(proc.pid)
     return 0 if child is None else child.starts - 1
 

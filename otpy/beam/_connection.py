@@ -178,7 +178,6 @@ class BeamConnection:
             self.beams.sockets.soon(lambda: self.beams.mesh.routing.free((self.name, sender)))
 
     def _unsent(self) -> bool:
-        """Return whether anything waits to be sent."""
         order = self._order  # its own truth value would take a call of Python each time
         return bool(self._queue or self._rest or order.queue or order.lanes)
 
@@ -391,7 +390,6 @@ class BeamConnection:
         self._take(early)
 
     def end(self, reason: str) -> None:
-        """End the connection, or the attempt to open it."""
         self.beams.ended(self, reason)
 
     def close(self) -> None:
@@ -419,7 +417,6 @@ class BeamConnection:
                 self.node.delivery.unreachable(signal)
 
     def notify(self, up: bool) -> None:
-        """Call those that wait until the connection is up."""
         callers, self.callers = self.callers, []
         for done in callers:
             done(up)
@@ -572,7 +569,6 @@ class BeamConnection:
             decode()
 
     def _after(self, terms: tuple[Any, Any]) -> None:
-        """Handle a large frame, and those behind it."""
         behind, self._behind = self._behind, None
         if self.state != "up":
             return

@@ -35,12 +35,10 @@ def epmd_port(given: int | None) -> int:
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether an address is only reachable from this machine."""
     return ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
 def connect(address: Address) -> socket.socket:
-    """Open a TCP connection."""
     return socket.create_connection(address, CONNECTION_TIMEOUT)
 
 

@@ -59,7 +59,6 @@ class Published:
 
 @expects_exit
 def run(ref: Any, function: Callable[..., Any], args: list[Any]) -> NoReturn:
-    """Run a function and end with its outcome."""
     try:
         value = function(*args)
     except BaseException as error:  # noqa: BLE001 - the caller gets any exception
@@ -68,7 +67,6 @@ def run(ref: Any, function: Callable[..., Any], args: list[Any]) -> NoReturn:
 
 
 async def run_later(ref: Any, function: Callable[..., Any], args: list[Any]) -> NoReturn:
-    """``run`` for an async function."""
     try:
         value = await function(*args)
     except BaseException as error:  # noqa: BLE001 - the caller gets any exception
@@ -77,7 +75,6 @@ async def run_later(ref: Any, function: Callable[..., Any], args: list[Any]) -> 
 
 
 def failed(ref: Any, error: BaseException) -> NoReturn:
-    """End the process with the exception of a function."""
     if isinstance(error, (ProcessExit, CallExit, RemoteError)):
         raise ProcessExit(Outcome((ref, EXIT, reason_out(reason_of(error))))) from None
     trace = error.__traceback__

@@ -272,7 +272,6 @@ class State:
             self.beams.published.by_name[Atom("global"), Atom("resolve_it")] = resolve_it
 
     def watch(self, holder: Pid) -> None:
-        """Monitor a process that has a name or wants one."""
         if holder not in self.monitors:
             self.monitors[holder] = process.monitor(holder)
 
@@ -292,7 +291,6 @@ class State:
             process.demonitor(self.monitors.pop(pid), flush=True)
 
     def applied(self, face: Pid, result: bool | str, nodes: tuple[str, ...]) -> None:
-        """Handle the end of an application, and log why a name is missing."""
         claim = self.names.faces.get(face)
         if claim is None:
             return  # it was given up in the meantime
@@ -334,7 +332,6 @@ class State:
                     process.exit(claim.holder, reason)
 
     def apply(self, claim: Claim) -> None:
-        """Start a face and its application."""
         loop = Face(self.node, claim.holder)
         face = launch(self.me, "kernel", None, server=loop, link=True)[0].pid
         self.names.began(claim, face)

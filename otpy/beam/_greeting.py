@@ -93,7 +93,6 @@ class Greeting:
         self.beams.greeted(self)
 
     def _encrypt(self, sock: TlsSocket) -> None:
-        """Go on with the handshake of TLS."""
         try:
             sock.do_handshake()
         except ssl.SSLWantReadError:

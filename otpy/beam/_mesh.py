@@ -2,17 +2,6 @@
 
 A node's name decides which way a signal takes: a node that the mesh knows is reached by the mesh,
 any other by Erlang's distribution protocol, if EPMD knows it.
-
-| file                       | part                                     |
-|----------------------------|------------------------------------------|
-| ``_machines/handshake.py`` | the greeting of two nodes                |
-| ``_machines/link.py``      | signals as control messages, and back    |
-| ``_machines/frames.py``    | control messages as bytes, and back      |
-| ``_epmd.py``               | finding nodes, and being found           |
-| ``_greeting.py``           | the greeting and encryption of a socket  |
-| ``_connection.py``         | the bytes of one connection              |
-| ``_sockets.py``            | the sockets, which the I/O thread serves |
-| this file                  | which connections there are              |
 """
 
 import socket
@@ -171,7 +160,6 @@ class Beams:
         return sock, creation
 
     def stop(self) -> None:
-        """Close all connections."""
         self.closed = True
         self.sockets.stop(self._close, STOP_TIMEOUT)
 
@@ -231,11 +219,9 @@ class Beams:
         return [one for one in self.connections.copy().values() if one.state == "up"]
 
     def names(self) -> list[str]:
-        """Return the connected BEAM nodes."""
         return [one.name for one in self._up()]
 
     def visible(self) -> list[str]:
-        """Return the connected BEAM nodes that are not hidden."""
         return [one.name for one in self._up() if one.visible]
 
     def silent(self, seconds: float) -> list[frozenset[Pid]]:
@@ -508,7 +494,6 @@ class MeshWithBeams(Mesh):
         return sorted(found + self.beams.names()) if is_of(which, True) else found
 
     def reach(self, node: str, done: Callable[[bool], None], asked: bool = False) -> None:
-        """Connect to a node and call ``done`` with whether it is connected."""
         connection = None if node == self.node.name else self._way(node)
         if connection is None:
             super().reach(node, done, asked)
@@ -523,7 +508,6 @@ class MeshWithBeams(Mesh):
         self.beams.sockets.soon(begin)
 
     def leave(self, node: str, done: Callable[[bool], None]) -> None:
-        """End the session, if there is one, and call ``done`` with whether there was."""
         connection = self.beams.connections.get(node)
         if connection is None:
             super().leave(node, done)
@@ -546,17 +530,14 @@ class MeshWithBeams(Mesh):
             raise
 
     def drain(self) -> None:
-        """Open and accept no more connections. Sessions that are up stay up."""
         self.beams.closed = True
         super().drain()
 
     def crash(self) -> None:
-        """Close every connection, as if the OS process was killed. For tests."""
         self.beams.stop()
         super().crash()
 
     def stop(self, drains: bool = True) -> None:
-        """End all sessions. Signals routed after that are unreachable."""
         if not self.stopped:
             self.beams.stop()
         super().stop(drains)

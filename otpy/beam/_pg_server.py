@@ -106,7 +106,6 @@ class BeamState(State):
         self.questions: dict[Ref, str] = {}  # the node that each waits for
 
     def tick(self) -> None:
-        """Greet the nodes that have not answered, and ask the others for new ones."""
         process.send_after(self.scope.pid, Tick(), GREETING_INTERVAL)
         connected = self.beams.names()
         if not connected:

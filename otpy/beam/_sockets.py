@@ -58,7 +58,6 @@ class PlainSockets:
             self._wire.poll_no_more(sock.fileno())
 
     def stop(self, last: Job, timeout: float) -> None:
-        """Run ``last`` on the I/O thread, and wait until it has."""
         done = threading.Event()
 
         def end() -> None:

@@ -31,5 +31,4 @@ class Named(msgspec.Struct, frozen=True, array_like=True):
 
 
 def short_name(name: str) -> str:
-    """Return the part of a node's name before the ``@``."""
     return name.partition("@")[0]

@@ -168,7 +168,6 @@ class Dialing(msgspec.Struct):
     dial_again: float = DIAL_AGAIN
 
     def wanted(self, found: Iterable[Entry], connected: Container[str], now: float) -> list[Entry]:
-        """Return the found nodes that must be dialed at this tick."""
         wanted: list[Entry] = []
         for entry in found:
             if entry.hidden or entry.name == self.me or entry.name in connected:
@@ -180,7 +179,6 @@ class Dialing(msgspec.Struct):
         return wanted
 
     def may(self, name: str, now: float) -> bool:
-        """Return whether a node may be dialed."""
         left = self.left.get(name)
         return not self.draining and (left is None or left.again <= now)
 

@@ -40,8 +40,6 @@ def digest_of(texts: Iterable[str]) -> int:
 
 
 class Question(msgspec.Struct):
-    """The state of the question for a peer's list."""
-
     due: bool = False  # a round has passed since the peer's digest became unknown
     asked: bool = False
 

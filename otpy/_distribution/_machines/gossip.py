@@ -44,8 +44,6 @@ _decode = msgspec.msgpack.Decoder(Packet).decode
 
 
 class LastPacket(msgspec.Struct):
-    """The latest packet of a node, and when it arrived."""
-
     packet: Packet
     when: float
 
@@ -68,7 +66,6 @@ class Gossip(msgspec.Struct):
     heard: dict[str, LastPacket] = msgspec.field(default_factory=dict[str, LastPacket])
 
     def say(self, leaving: bool = False) -> bytes:
-        """Return the next packet of this node."""
         self.number += 1
         me = self.incarnation
         words = Packet(
@@ -118,7 +115,6 @@ class Gossip(msgspec.Struct):
         return heard.packet.leaving or now - heard.when >= self.expire_after
 
     def entries(self, now: float) -> list[Entry]:
-        """Return the nodes whose announcements have not expired, sorted by name."""
         fresh = [heard for _, heard in sorted(self.heard.items()) if not self._over(heard, now)]
         return [_entry(heard.packet) for heard in fresh]
 

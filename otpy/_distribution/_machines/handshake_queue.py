@@ -37,7 +37,6 @@ class HandshakeQueue(msgspec.Struct):
     silent: dict[str, None] = {}
 
     def is_queued(self, name: str) -> bool:
-        """Return whether a node is waiting in the queue to be dialed."""
         return name in self.first or name in self.again
 
     def prefer(self, names: Sequence[str]) -> None:

@@ -54,7 +54,6 @@ class LargeMessage[T](msgspec.Struct, eq=False):
             self.senders.add(entry.sender)
 
     def holds_back(self, entry: Entry[T]) -> bool:
-        """Return whether ``entry`` must wait until the large item is sent."""
         if entry.sender is None:
             return self.vague or not entry.pid or entry.dest in self.dests
         return (

@@ -67,19 +67,16 @@ class OverlappingPartitions(msgspec.Struct):
     spared: list[Pair] = []
 
     def reachable(self) -> list[str]:
-        """Return the nodes to report as reachable: the connected and the excluded ones."""
         return sorted({*self.peers, *self.excluded})
 
     # Events.
 
     def up(self, incarnation: Creation) -> list[str]:
-        """Handle a new session."""
         self.peers[incarnation.node] = Peer(incarnation)
         self.excluded.pop(incarnation.node, None)
         return self._rejoin()
 
     def down(self, peer: str) -> list[str]:
-        """Handle the end of a session."""
         self.peers.pop(peer, None)
         return self._rejoin()
 

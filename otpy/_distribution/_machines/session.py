@@ -30,8 +30,6 @@ class Up(msgspec.Struct):
 
 
 class Deliver(msgspec.Struct):
-    """Deliver a frame to the node."""
-
     data: Frame
 
 
@@ -115,7 +113,6 @@ class Session(msgspec.Struct):
         return self.end("net_tick_timeout") if doubted and self.doubted else []
 
     def end(self, reason: Any) -> list[Effect]:
-        """End the session, because of BYE, a closed connection or another ``reason``."""
         if self.ended:
             return []
         was_up = self.up

@@ -48,7 +48,6 @@ class Carried(dict[int, Entry]):
             self._sweep()
 
     def of(self, instance: object) -> dict[str, Any]:
-        """Return the fields that an instance carries."""
         entry = self.get(id(instance))
         return {} if entry is None else entry[1]
 
@@ -105,13 +104,11 @@ class Attributes:
         return found
 
     def in_any(self, instances: list[Any]) -> bool:
-        """Return whether any of many instances has attributes."""
         if self.slots or self.origin or self.carried:
             return any(map(self.of, instances))
         return self.has_dict and not self.skipped >= _NONE.union(*[x.__dict__ for x in instances])
 
     def restore(self, instance: Any, attributes: dict[str, Any]) -> Any:
-        """Give an instance its attributes, and return it."""
         for name, value in attributes.items():
             if name in self.skipped:
                 continue

@@ -18,7 +18,6 @@ class Missing(Gap):
         self.key = key
 
     def written_as(self, tag: int, *items: Any) -> "Missing":
-        """Note how the value was written, and return this stand-in."""
         self.written = tag, items
         return self
 

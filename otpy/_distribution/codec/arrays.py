@@ -7,7 +7,6 @@ from otpy._distribution.codec.format import DecodeError, Unfit
 
 
 def is_array(kind: type) -> bool:
-    """Return whether a class is NumPy's array, or one of its scalars."""
     numpy: Any = sys.modules.get("numpy") if kind.__module__ == "numpy" else None
     return numpy is not None and (kind is numpy.ndarray or issubclass(kind, numpy.generic))
 

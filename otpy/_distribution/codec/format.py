@@ -94,7 +94,6 @@ class Unfit(Exception):
 
 
 def why_unreadable(error: BaseException) -> str:
-    """The reason why bytes cannot be read, as text."""
     if isinstance(error, DecodeError):
         return str(error)
     if isinstance(error, MemoryError):

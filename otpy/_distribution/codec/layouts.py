@@ -185,7 +185,6 @@ class Layout:
         return self._new()(self.kind)
 
     def fill(self, blank: Any, values: Sequence[Any]) -> None:
-        """Set the fields of an instance from ``blank``."""
         for name, value in zip(self.names, values, strict=True):
             object.__setattr__(blank, name, value)
 
@@ -284,7 +283,6 @@ class StructLayout(Layout):
         return lambda *values: kind(**dict(zip(names, values, strict=True)))  # pyright: ignore[reportUnknownLambdaType, reportUnknownArgumentType]
 
     def blank(self) -> Any:
-        """Return an instance with None in each field."""
         # msgspec hides a struct of scalars from the garbage collector, and ``fill`` would not undo
         # that. So the fields first hold something that is not a scalar.
         made = self.make(*[self.kind] * len(self.names))
@@ -428,7 +426,6 @@ class ModelLayout(Layout):
 
 
 def _with_private_defaults(kind: Any, private: dict[str, Any]) -> dict[str, Any]:
-    """Add the defaults of a model's private attributes that are missing."""
     for name, attribute in kind.__private_attributes__.items():
         if name not in private:
             factory = attribute.default_factory

@@ -80,7 +80,6 @@ class Plan:
 
     @property
     def name(self) -> str:
-        """The name of the class, for errors."""
         return f"{self.layout.kind.__module__}:{self.layout.kind.__qualname__}"
 
     def why_unknown(self, field: str) -> str:
@@ -100,7 +99,6 @@ class Plan:
         )
 
     def _why_lacking(self, field: str) -> str:
-        """Return the error text for a required field that the value lacks."""
         unused = [name for name, at in self._positions.items() if at not in self.taken.values()]
         renaming = f"{_renaming([field], unused)} " if unused else ""
         return (
@@ -109,7 +107,6 @@ class Plan:
         )
 
     def _why_unconverted(self, field: str, source: str) -> str:
-        """Return the error text for a value that lacks a field which a conversion needs."""
         return (
             f"the value of {self.name} lacks the field {source!r}, which the conversion of "
             f"{field!r} needs. It has the fields {', '.join(self._positions)}. Correct the "

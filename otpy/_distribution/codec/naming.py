@@ -42,7 +42,6 @@ def former_names(value: Any) -> tuple[str, ...]:
 
 
 def former_modules() -> list[str]:
-    """The modules in the former names of all classes and functions."""
     return [name.partition(":")[0] for name in list(_renamed)]
 
 

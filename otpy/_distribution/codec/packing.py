@@ -75,7 +75,6 @@ Packer = Callable[["Packing", Any, int], None]
 
 
 def _opening(tag: int, count: int) -> msgspec.Raw:
-    """The beginning of a packed container of ``count`` items."""
     return msgspec.Raw(array_head(count + 1) + bytes((tag,)))
 
 
@@ -147,7 +146,6 @@ class Packing:
         self.open(tag, count)
 
     def put_long(self, value: str | Buffer) -> None:
-        """Append a long text or buffer."""
         if not isinstance(value, str) and len(value) >= MIN_SEPARATE_BYTES and self.apart:
             if self.parts is None:
                 self.parts = []
@@ -218,7 +216,6 @@ class Packing:
             self.flush()
 
     def flush(self) -> None:
-        """Encode the waiting items."""
         if self.chunks is None:
             self.chunks = []
         self.sliced = 0
@@ -722,7 +719,6 @@ def _put_bytearray(out: Packing, value: bytearray, depth: int) -> None:
 
 
 def _put_atom(out: Packing, value: Atom, depth: int) -> None:
-    """Append an atom of a BEAM as its text."""
     out.put(str(value), depth)
 
 

@@ -175,7 +175,6 @@ class Projection(Packing):
         return values
 
     def _hash(self, name: str, members: Sequence[Any]) -> Ext:
-        """Return the token of a container."""
         if name in SETS:  # a sum does not depend on the order
             each = (sha256(write(self.tokens.get(id(one), one))).digest() for one in members)
             members = [hex(sum(map(int.from_bytes, each)))]

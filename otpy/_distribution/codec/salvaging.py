@@ -74,5 +74,4 @@ def salvaged(
 def salvaged_bytes(
     data: memoryview, parts: Sequence[bytes], term: Callable[[Any], Any] | None
 ) -> Any:
-    """Do as ``salvaged`` for the bytes of a large message."""
     return salvaged(_or_missing(read, data), parts, term)

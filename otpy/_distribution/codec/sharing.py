@@ -114,7 +114,6 @@ class Search:
         self._number_inside_rigid()
 
     def kind(self, kind: type) -> Kind | None:
-        """Do as ``kind_of``, once for each class."""
         if kind not in self.kinds:
             self.kinds[kind] = kind_of(kind, self.attributes)
         return self.kinds[kind]
@@ -190,11 +189,9 @@ class _Sorting(Packing):
     """Packs the key by which a member of a set is sorted. Numbered objects in it are left out."""
 
     def put(self, value: Any, depth: int = 0) -> None:
-        """Append a value, or None in place of a numbered object."""
         super().put(None if id(value) in self.shared else value, depth)
 
     def key_of(self, value: Any, depth: int) -> bytes:
-        """The key of a member of a set inside of the member."""
         return b"\xc0" if id(value) in self.shared else _sorting_key(self, value, depth)
 
 
@@ -222,7 +219,6 @@ class GraphPacking(Packing):
         self.holds: list[list[int]] = []  # by number: the numbers that an object refers to
 
     def put(self, value: Any, depth: int = 0) -> None:
-        """Append a value, or the number of a numbered object."""
         if not depth or id(value) not in self.shared:
             super().put(value, depth)
             return
@@ -267,7 +263,6 @@ class GraphPacking(Packing):
         """Do nothing, because a graph numbers its shapes in advance."""
 
     def key_of(self, value: Any, depth: int) -> bytes:
-        """The key by which a member of a set is sorted."""
         return _sorting_key(self, value, depth)
 
     def graph(self, whole: bytes = b"") -> bytes:

@@ -85,7 +85,6 @@ class Unpacking:
         return value
 
     def miss(self, why: str, key: bytes | None = None) -> Missing:
-        """Return the ``Missing`` for a value that cannot be made."""
         self.missing = True
         return Missing(why, key)
 

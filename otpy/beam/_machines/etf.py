@@ -301,7 +301,6 @@ class Codec:
         return NativeRecord(names[0], names[1], tuple(names[2:]), tuple(values), bool(flags)), i
 
     def _atom(self, raw: bytes) -> Any:
-        """Return the value of the atom with these bytes."""
         if raw == b"true":
             return True
         if raw == b"false":
@@ -653,7 +652,6 @@ class Codec:
         out += self._sent.get(text) or self._new_atom(text)
 
     def _new_atom(self, text: str) -> bytes:
-        """Return the term of an atom that this node has not sent before."""
         term = _atom_term(text)
         if text not in _OF_PROTOCOLS and next(self._room, None) is None:
             raise _Refused(

@@ -159,7 +159,6 @@ class Frames:
         return control, end
 
     def _body(self, data: bytes, start: int) -> Any:
-        """Return the message of a frame, which begins at ``start``."""
         term, ref = self._last
         place = data.find(term, start, start + LONGEST_REMEMBERED) if term else -1
         if place < 0:

@@ -206,8 +206,6 @@ MALFORMED = Step((), Refused("does not speak version 6 of the distribution proto
 
 
 class Side:
-    """One side of a handshake."""
-
     def __init__(self, here: Here, challenge: int, standing: Ask) -> None:
         self._here = here
         self._challenge = challenge
@@ -239,7 +237,6 @@ class Dialing(Side):
         self._expect(b"s", self._on_status)
 
     def begin(self) -> bytes:
-        """Return the first message."""
         name = self._here.name.encode()
         return HELLO.pack(b"N", self._here.flags, self._here.creation, len(name)) + name
 

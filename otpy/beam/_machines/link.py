@@ -148,7 +148,6 @@ class BeamLink:
     # From otpy to the BEAM.
 
     def outward(self, signal: Signal) -> list[Frame]:
-        """Return the frames for a signal of this node."""
         return _OUTWARD[type(signal)](self, signal)
 
     def monitored(self) -> frozenset[Pid]:
@@ -318,7 +317,6 @@ class BeamLink:
         return before, []
 
     def _dest(self, to: Any) -> Pid | At:
-        """Return the process that a pid or an atom stands for."""
         if isinstance(to, Pid):
             return to
         dest = self.names.get(to)
@@ -504,7 +502,6 @@ def _fails(kind: str, signal: ReplySignal) -> bool:
 
 
 def message(sender: Pid, dest: Pid | At | Ref, body: Any) -> Frame:
-    """Return the frame that sends a message."""
     if type(dest) is At:
         return (REG_SEND, sender, UNUSED, Atom(dest.name)), body
     if type(dest) is Ref:

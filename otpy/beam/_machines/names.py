@@ -128,14 +128,12 @@ class BeamNames:
         return self._remove(claim, NORMAL, False)
 
     def holder_ended(self, holder: Pid, reason: Any) -> Effects:
-        """Give up the names of a process that has ended."""
         mine = [claim for claim in self.claims.values() if claim.holder == holder]
         return [effect for claim in mine for effect in self._remove(claim, reason, False)]
 
     # Applications.
 
     def began(self, claim: Claim, face: Pid) -> None:
-        """Remember the face of an application that begins now."""
         claim.face, claim.held, claim.doubts = face, False, 0
         self.faces[face] = claim
 

@@ -26,7 +26,6 @@ class Question:
         self._to = At("rex", peer)
 
     def frames(self) -> list[Frame]:
-        """Return the frames that ask."""
         function = (Atom("call"), Atom("erlang"), Atom("system_info"), [Atom("otp_release")])
         return call_frames(self._me, self._to, self._ref, CALL, (*function, Atom("user")))
 
