@@ -69,9 +69,6 @@ class Exits:
                 self.mesh.wire.later(SILENCE_STEP, step)
                 return
             connection.closed("")
-        self._report(ended)
-
-    def _report(self, ended: Creation) -> None:
         has_said_goodbye = ended.node in self.mesh.dialing.left
         if not has_said_goodbye:
             LOG.info("%s: the OS process of %s has ended", self.mesh.node.name, ended.node)

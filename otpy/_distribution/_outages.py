@@ -86,11 +86,10 @@ class Outages:
         mesh = self.mesh
         names = {entry.address: entry.name for entry in entries}
         for name, outage in list(self.outages.items()):
+            reached = name
             if outage.found_at != now and name not in mesh.connected:
                 # The node at this address may have answered with a name other than the guessed one.
                 reached = names.get(outage.entry.address, name)
-            else:
-                reached = name
             if reached in mesh.connected:
                 del self.outages[name]
                 if outage.state == "logged":

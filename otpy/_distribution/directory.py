@@ -123,8 +123,7 @@ def user_directories(suffix: str = "") -> "list[Directory]":
         else:
             failures.append(f"{path} cannot be written to")
     if not usable:
-        why = "; ".join(failures) or "no directory can be written to"
-        raise NoDirectory(why)
+        raise NoDirectory("; ".join(failures) or "no directory can be written to")
     return usable
 
 

@@ -75,6 +75,10 @@ def closed_run() -> Run:
     return run
 
 
+def _encoded(item: bytes | Run) -> bytes:
+    return item if isinstance(item, bytes) else encode_run(item.head, item.parts)
+
+
 def _size(item: bytes | Run) -> int:
     return len(item) if isinstance(item, bytes) else item.size
 
@@ -221,9 +225,3 @@ class Outbox:
         if large.sender is not None:
             self.on_pressure("free", large.sender)
         return large, data
-
-
-def _encoded(item: bytes | Run) -> bytes:
-    if isinstance(item, bytes):
-        return item
-    return encode_run(item.head, item.parts)

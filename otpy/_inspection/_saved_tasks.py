@@ -117,15 +117,19 @@ class HordeTasks:
 
     # Reading.
 
+    def _read(self, question: str, **options: Any) -> Item:
+        """Return a node's answer. If a node fails, as in a deploy, ask the next node."""
+        while True:
+            node = self._node(options.get("row_id", ""))
+            answer = self._ask(node, question, **options)
+            if not answer["failed"]:
+                return answer
+            self._give_up(node, answer)
+
     def _pages(self, troubled: bool, since: float | None = None) -> Iterator[Item]:
-        """Yield each page of keys. If a node fails, as in a deploy, continue on the next node."""
         cursor = None
         while True:
-            node = self._node()
-            page = self._ask(node, "stored_tasks", troubled=troubled, cursor=cursor, since=since)
-            if page["failed"]:
-                self._give_up(node, page)
-                continue
+            page = self._read("stored_tasks", troubled=troubled, cursor=cursor, since=since)
             yield page
             if (cursor := page["cursor"]) is None:
                 return
@@ -184,13 +188,8 @@ class HordeTasks:
 
     def detailed(self, task: Item) -> Item:
         """Return the task with its ``arguments`` and ``frames``, which are None if it has ended."""
-        which = {"row_id": task["row_id"], "task_id": task["id"]}
-        while True:
-            node = self._node(task["row_id"])
-            answer = self._ask(node, "stored_task_details", **which)
-            if not answer["failed"]:
-                return {**task, **next(iter(answer["items"]), {"arguments": None, "frames": None})}
-            self._give_up(node, answer)
+        answer = self._read("stored_task_details", row_id=task["row_id"], task_id=task["id"])
+        return {**task, **next(iter(answer["items"]), {"arguments": None, "frames": None})}
 
     # Changing.
 

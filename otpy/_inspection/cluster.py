@@ -26,7 +26,6 @@ from otpy._distribution.memory import Network
 from otpy._distribution.mesh import Mesh
 from otpy._distribution.start import MeshOptions, joining, open_mesh
 from otpy._inspection.answers import answer
-from otpy._inspection.overview import SILENT
 from otpy._runtime import nodes
 from otpy._runtime.node import Node
 from otpy._system import clocks
@@ -41,6 +40,11 @@ from otpy.terms.values import is_tuple
 ANSWER_TIMEOUT = 5.0  # seconds
 CONNECT_TIMEOUT = 2.0  # seconds for a search for the nodes
 MEET_EVERY = 1.0  # seconds between two such searches, while questions are asked
+# The columns of ``overview`` that are None for a node that does not answer.
+UNKNOWN = (
+    *("uptime_seconds", "processes", "queued", "busy_ratio", "memory_bytes"),
+    *("crashes_last_hour", "leads", "sees"),
+)
 Answer = dict[str, Any]
 
 
@@ -95,7 +99,7 @@ class Cluster:
                 one["error"] = "wrong_cookie"
         if question != "node":
             return found
-        silent: Answer = {**SILENT, "state": "silent", "warnings": []}
+        silent: Answer = {"state": "silent", **dict.fromkeys(UNKNOWN), "warnings": []}
         return [one if "state" in one else {**silent, **one} for one in found]
 
     def trace(self, node: str, text: str, **options: Any) -> Generator[Answer]:

@@ -141,14 +141,6 @@ def addresses(node: Node) -> dict[str, Any]:
     return {"addresses": {name: one.address for name, one in known.items() if one is not None}}
 
 
-SILENT = dict.fromkeys(
-    (
-        *("state", "uptime_seconds", "processes", "queued", "busy_ratio", "memory_bytes"),
-        *("crashes_last_hour", "leads", "sees"),
-    )
-)  # the row of a node that does not answer
-
-
 def _read_queues(procs: list[Process]) -> tuple[int, list[Process]]:
     """Return how many messages wait on a node, and the processes for which many do."""
     queued, long = 0, list[Process]()

@@ -39,7 +39,6 @@ MAX_LOGGED_REFUSALS = 1000  # nodes whose latest refusal is remembered, so that 
 TICKS, CHECKS = 4, 16  # ticks and checks in one ``net_ticktime``
 REGISTER_AGAIN = 1.0  # seconds between attempts after EPMD has ended
 ACCEPT_AGAIN = 1.0  # seconds until connections are accepted again after a failure
-STOP_TIMEOUT = 2.0  # seconds
 
 
 class Beams:
@@ -161,7 +160,7 @@ class Beams:
 
     def stop(self) -> None:
         self.closed = True
-        self.sockets.stop(self._close, STOP_TIMEOUT)
+        self.sockets.stop(self._close)
 
     def _close(self) -> None:
         for connection in list(self.connections.values()):

@@ -15,6 +15,7 @@ from otpy._runtime.logger import logger
 from otpy._system.polling import READABLE, WRITABLE
 
 LOG = logger("otpy.beam")
+STOP_TIMEOUT = 2.0  # seconds that a stop waits for the I/O thread
 Job = Callable[[], None]
 
 
@@ -57,7 +58,7 @@ class PlainSockets:
         if self._readable.pop(sock.fileno(), None) is not None:
             self._wire.poll_no_more(sock.fileno())
 
-    def stop(self, last: Job, timeout: float) -> None:
+    def stop(self, last: Job) -> None:
         done = threading.Event()
 
         def end() -> None:
@@ -68,7 +69,7 @@ class PlainSockets:
 
         self.soon(end)
         if not self._wire.serving.is_here():
-            done.wait(timeout)
+            done.wait(STOP_TIMEOUT)
 
     def _run(self, sock: socket.socket, job: Job) -> None:
         if sock.fileno() not in self._readable:

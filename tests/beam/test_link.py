@@ -8,6 +8,7 @@ from otpy.beam._machines.etf import ImproperList
 from otpy.beam._machines.link import (
     ALIAS_SEND,
     DEMONITOR,
+    FRAGILE,
     MONITOR,
     MONITOR_EXIT,
     REG_SEND,
@@ -40,7 +41,7 @@ def to_server(body):
 
 @pytest.fixture
 def link():
-    return BeamLink(HERE, THERE)
+    return BeamLink(HERE, THERE, lambda entry, args: None, FRAGILE)
 
 
 @pytest.mark.parametrize(

@@ -25,20 +25,10 @@ from typing import Any
 
 import msgspec
 
+from otpy._distribution.codec import format as tags
 from otpy._distribution.codec._attributes import LOG
 from otpy._distribution.codec.arrays import is_array
-from otpy._distribution.codec.format import (
-    BLANK,
-    GRAPH,
-    ITEMS_PER_STEP,
-    PLAIN,
-    SAME,
-    WHOLE,
-    Form,
-    Unfit,
-    array_head,
-    write,
-)
+from otpy._distribution.codec.format import ITEMS_PER_STEP, PLAIN, Form, Unfit, array_head, write
 from otpy._distribution.codec.layouts import Layout, layout_of
 from otpy._distribution.codec.packing import COLLECTIONS, Packing
 from otpy._distribution.fragments import join
@@ -226,7 +216,7 @@ class GraphPacking(Packing):
         if number == len(self.objects):
             self.objects.append(value)
         self.holds[-1].append(number)
-        self.open(SAME, 1)
+        self.open(tags.SAME, 1)
         self.items.append(number)
 
     def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
@@ -280,11 +270,11 @@ class GraphPacking(Packing):
                 yield_if_user_green()
         order, blanks = self._order()
         self.has_cycles = bool(blanks)
-        self.items += (WHOLE, whole) if whole else ()
+        self.items += (tags.WHOLE, whole) if whole else ()
         for number in blanks:
             self.items.append(number)
             self._put_blank(self.objects[number])
-        head = array_head(3 + 2 * len(order)) + bytes((GRAPH,)) + write([*self.table])
+        head = array_head(3 + 2 * len(order)) + bytes((tags.GRAPH,)) + write([*self.table])
         chunks = [head, array_head(2 * (len(blanks) + bool(whole))), self.take()]
         for first in range(0, len(order), ITEMS_PER_STEP):
             some = order[first : first + ITEMS_PER_STEP]
@@ -330,7 +320,7 @@ class GraphPacking(Packing):
         if not self._kind(self.numbers[id(value)]).can_be_blank:
             raise Unfit(f"a circle through a {kind.__qualname__} without a list or dict in it")
         if layout is not None:
-            self.open(BLANK, 1)
+            self.open(tags.BLANK, 1)
             self.items.append(self.shape(layout))
         elif kind is deque:
             self.put(deque(maxlen=value.maxlen))

@@ -17,7 +17,7 @@ before it has proved that it knows the cookie: only then may its connection repl
 
 import hmac
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import md5
 from struct import Struct
 from struct import error as StructError
@@ -148,17 +148,14 @@ class Step:
     verdict: Verdict | None = None
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@dataclass(frozen=True, slots=True)
 class Here:
     """This node: its name, the creation that EPMD gave it, and the cookie, which is never shown."""
 
     name: str
     creation: int
-    cookie: str
+    cookie: str = field(repr=False)
     flags: int = FLAGS
-
-    def __repr__(self) -> str:
-        return f"Here({self.name!r}, {self.creation})"
 
 
 def status(here: str, peer: str, standing: Standing) -> Status:

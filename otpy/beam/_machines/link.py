@@ -112,10 +112,6 @@ Start = tuple[Callable[..., Any], tuple[Any, ...], str]
 Published = Callable[[Any, Any], Start | None]  # by the function that was asked for, and arguments
 
 
-def nothing(entry: Any, args: Any) -> None:
-    """Publish no function."""
-
-
 class BeamLink:
     """The calls, monitors and tags of one connection between the nodes ``here`` and ``peer``.
 
@@ -124,11 +120,7 @@ class BeamLink:
     """
 
     def __init__(
-        self,
-        here: str,
-        peer: str,
-        published: Published = nothing,
-        fragile: Mapping[str, str] = FRAGILE,
+        self, here: str, peer: str, published: Published, fragile: Mapping[str, str]
     ) -> None:
         self.here = here
         self.peer = peer
