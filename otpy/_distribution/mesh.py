@@ -14,8 +14,6 @@ It decides which nodes to connect to. ``connection.py`` does the rest for each o
 
 import os
 from collections.abc import Callable
-from functools import partial
-from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING
 
 from otpy import __version__
@@ -119,21 +117,6 @@ class Mesh:
         """Return whether a node is connected, and is not an Erlang node."""
         return node in self.connected
 
-    def connect(self, node: str, timeout: float | None = None) -> bool:
-        """Connect to a known node and return whether it is connected. Blocks the thread."""
-        return self._result(partial(self.reach, node, asked=True), timeout)
-
-    def _result(
-        self, begin: Callable[[Callable[[bool], None]], None], timeout: float | None = None
-    ) -> bool:
-        """Call ``begin`` with a callback, and return what that receives; False at a timeout."""
-        results: SimpleQueue[bool] = SimpleQueue()
-        begin(results.put)
-        try:
-            return results.get(timeout=self.timings.connect_timeout if timeout is None else timeout)
-        except Empty:
-            return False
-
     def reach(self, node: str, done: Callable[[bool], None], asked: bool = False) -> None:
         """Connect to a known node and call ``done`` with whether it is connected.
 
@@ -166,15 +149,8 @@ class Mesh:
 
         self.wire.soon(begin)
 
-    def disconnect(self, node: str) -> bool:
-        """End the session and return whether there was one. Blocks the thread.
-
-        The next message to the node connects again.
-        """
-        return self._result(partial(self.leave, node))
-
     def leave(self, node: str, done: Callable[[bool], None]) -> None:
-        """End the session, if there is one, and call ``done`` with whether there was."""
+        """End the session until the next message, and call ``done`` with whether there was one."""
 
         def end() -> None:
             had = node in self.connected

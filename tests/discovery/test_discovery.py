@@ -18,6 +18,7 @@ from otpy.terms.errors import NodeNameTaken, WeakCookie
 from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
+from tests.helpers.sessions import end_session
 
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 
@@ -81,7 +82,7 @@ def test_what_is_no_longer_found_stays_connected_and_is_not_dialed_again(join: J
     said.says = []
     said.asked_again()
     assert meshed(a, b)
-    assert a.router.disconnect(B)
+    assert end_session(a.router, B)
     eventually(lambda: b.got("down"))
     said.asked_again()
     assert b.router.nodes() == []
@@ -112,7 +113,7 @@ def test_a_strategy_that_fails_keeps_what_it_found_and_is_told_of_once(
     assert lines[0].startswith(f"{B}: ")
     assert f"what it found last stays ({A})" in lines[0]
     assert why in lines[0]
-    assert b.router.disconnect(A)
+    assert end_session(b.router, A)
     eventually(lambda: len(b.got("up")) == 2)
 
 
@@ -302,6 +303,6 @@ def test_nodes_that_were_parted_for_long_are_told_of_each_other_anew(join: Join)
     a = join(A, discovery=[], timings=timings)
     b, c = (join(name, discovery=[listed(a)], timings=timings) for name in (B, C))
     eventually(lambda: meshed(a, b, c))
-    assert b.router.disconnect(C)
+    assert end_session(b.router, C)
     eventually(lambda: len(b.got("up")) == len(c.got("up")) == 3)
     assert meshed(a, b, c)

@@ -21,6 +21,7 @@ from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 from tests.helpers.name_server import NAME, NameServer, no_such_name, reply
 from tests.helpers.ports import free_port
+from tests.helpers.sessions import end_session
 
 PORT = free_port()  # one for all, as in a service: each has its own address
 Query = dns.message.QueryMessage
@@ -217,7 +218,7 @@ def test_a_resolver_that_fails_costs_no_session_and_is_told_of_once(
         asked = server.asked
         eventually(lambda: server.asked > asked + 4)
         assert meshed(a, b)
-        assert b.router.disconnect(a.name)
+        assert end_session(b.router, a.name)
         eventually(lambda: len(a.got("up")) == 2)  # what it found last stays
         told = [record.getMessage() for record in caplog.records]
         assert len(told) == 1

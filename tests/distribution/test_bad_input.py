@@ -14,6 +14,7 @@ from otpy._distribution.directory import Directory
 from otpy._distribution.mesh import Mesh
 from otpy._distribution.start import start_mesh
 from otpy.testing._assertions import eventually
+from tests.helpers.sessions import end_session, open_session
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 NOT_NODES: list[Any] = [
@@ -36,7 +37,7 @@ def pair(tmp_path: Path) -> Iterator[Node]:
     options: dict[str, Any] = {"cookie": "cookie of the tests", "directory": tmp_path}
     with start_node(A, **options) as a, start_node(B, **options), a.attached():
         assert isinstance(a.router, Mesh)
-        assert a.router.connect(B)
+        assert open_session(a.router, B)
         yield a
 
 
@@ -69,8 +70,8 @@ def test_a_job_that_breaks_does_not_cost_a_node_its_mesh(
 
     with caplog.at_level(logging.ERROR, "otpy.mesh"):
         router.wire.soon(broken)
-        assert router.disconnect(B)
-        assert router.connect(B)
+        assert end_session(router, B)
+        assert open_session(router, B)
     assert "broken job" in caplog.text
 
 

@@ -28,6 +28,7 @@ from tests.distribution import ways
 from tests.distribution.meshes import meshed, needs_ipv6
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON
+from tests.helpers.sessions import end_session
 
 pytestmark = pytest.mark.linux
 
@@ -432,12 +433,12 @@ def test_a_session_that_ends_closes_a_socket_that_was_never_read(stream):
     stream.link.switch_to = packet_sockets.close
     stream.offer()
     eventually(lambda: stream.readers.sockets)
-    stream.sender.router.disconnect(B)
+    end_session(stream.sender.router, B)
     eventually(lambda: not stream.readers.sockets)
 
 
 def test_a_session_that_ends_withdraws_its_offer(stream):
     with held(stream.receiver):
         listener = stream.offer()
-        stream.sender.router.disconnect(B)
+        end_session(stream.sender.router, B)
         eventually(lambda: not listener.sockets)

@@ -10,6 +10,7 @@ from otpy.discovery import Entry, Static
 from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
+from tests.helpers.sessions import end_session, open_session
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 
@@ -45,15 +46,15 @@ def test_sessions_stay_up_while_a_node_drains_and_none_is_added(join: Join) -> N
     a.router.drain()
     c = join(C)
     eventually(lambda: b.router.nodes() == [A, C])
-    assert not c.router.connect(A, 1.0)
-    assert not a.router.connect(C, 1.0)
+    assert not open_session(c.router, A, 1.0)
+    assert not open_session(a.router, C, 1.0)
     a.send(b.pid(), "still here")
     assert eventually(b.got) == ["still here"]
     a.send(c.pid(), "lost")
     assert eventually(lambda: a.got("unreachable")) == ["lost"]
     dialed = counted(a)
     a.router.join(C, f"tcp://127.0.0.1:{c.router.port}")
-    assert not a.router.disconnect(C)  # that is done after the join
+    assert not end_session(a.router, C)  # that is done after the join
     assert dialed == []
     assert a.router.nodes() == [B]
 

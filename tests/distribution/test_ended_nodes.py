@@ -6,6 +6,7 @@ from otpy.discovery import Static
 from otpy.testing import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
+from tests.helpers.sessions import end_session
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 
@@ -36,7 +37,7 @@ def test_a_node_that_was_killed_or_has_stopped_is_reported(
 
 def test_a_node_that_is_only_out_of_reach_is_not_reported(two: tuple[FakeNode, FakeNode]) -> None:
     a, b = two
-    assert b.router.disconnect(A)
+    assert end_session(b.router, A)
     eventually(lambda: len(b.got("up")) == 2)
     a.router.cut(B)
     eventually(lambda: len(b.got("down")) == 2)

@@ -30,6 +30,7 @@ from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON
+from tests.helpers.sessions import end_session, open_session
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.usefixtures("both_ways")
@@ -63,7 +64,7 @@ def test_signals_sent_while_the_session_comes_up_keep_their_order(join: Join) ->
 
 def test_many_threads_lose_nothing_and_keep_each_their_order(join: Join) -> None:
     a, b = join(A), join(B)
-    assert a.router.connect(B, 5.0)
+    assert open_session(a.router, B, 5.0)
 
     def talk(who: int) -> None:
         for number in range(2000):
@@ -81,7 +82,7 @@ def test_an_unknown_node_is_unreachable(join: Join) -> None:
     a = join(A)
     a.send(FakeNode(B).pid(), "lost")
     assert eventually(lambda: a.got("unreachable")) == ["lost"]
-    assert not a.router.connect(B, 0.2)
+    assert not open_session(a.router, B, 0.2)
 
 
 def test_what_cannot_be_sent_is_refused_in_the_senders_call(join: Join) -> None:
@@ -100,7 +101,7 @@ def test_a_message_is_a_snapshot_of_the_moment_it_was_sent(join: Join) -> None:
 
 def test_a_stopped_node_is_down_after_its_last_signal_and_nothing_follows(join: Join) -> None:
     a, b = join(A), join(B)
-    assert a.router.connect(B, 5.0)
+    assert open_session(a.router, B, 5.0)
     a.send(b.pid(), "last")
     eventually(b.got)
     a.router.stop()
@@ -122,9 +123,9 @@ def test_a_restarted_node_is_a_new_one(join: Join) -> None:
 def test_disconnect_ends_the_session_on_both_sides_once(join: Join) -> None:
     a, b = join(A), join(B)
     eventually(lambda: meshed(a, b))
-    assert a.router.disconnect(B)
+    assert end_session(a.router, B)
     eventually(lambda: a.got("down") and b.got("down"))
-    assert not a.router.disconnect("nobody@127.0.0.1")
+    assert not end_session(a.router, "nobody@127.0.0.1")
     eventually(lambda: meshed(a, b))
 
 
@@ -144,7 +145,7 @@ def test_a_cut_holds_until_it_is_healed(join: Join) -> None:
 
 def test_the_session_with_an_overloaded_peer_ends_once(join: Join) -> None:
     a, b = join(A), join(B)
-    assert a.router.connect(B, 5.0)
+    assert open_session(a.router, B, 5.0)
     eventually(lambda: b.got("up") == [A])
     goes_on, held = threading.Event(), threading.Barrier(3, timeout=60.0)
 
@@ -177,7 +178,7 @@ def test_a_node_that_restarts_elsewhere_is_found_though_one_of_the_two_is_hidden
     a = join(A, hidden=hidden == A)
     for bits in (0, 1):
         b = join(B, bits=bits, hidden=hidden == B)
-        assert a.router.connect(B, 10.0)
+        assert open_session(a.router, B, 10.0)
         b.router.stop()
         eventually(lambda: not a.router.nodes("all"))
 
@@ -190,7 +191,7 @@ def test_nothing_is_kept_of_a_node_that_only_looked(join: Join, tmp_path: Path) 
     for way in ("stop", "crash"):
         looker = FakeNode(B)
         mesh = open_mesh(looker, inspects.checked(B))  # type: ignore[arg-type]  # a fake
-        assert mesh.connect(A, 10.0)
+        assert open_session(mesh, A, 10.0)
         eventually(lambda: a.router.nodes("hidden") == [B])
         getattr(mesh, way)()
         eventually(lambda: not a.router.connections)
@@ -216,7 +217,7 @@ def test_a_wrong_cookie_is_refused_and_said_once(
     with caplog.at_level(logging.WARNING, logger="otpy.mesh"):
         a, b = join(A), join(B, cookie="another cookie altogether")
         eventually(lambda: sum("wrong cookie?" in r.message for r in caplog.records) == 2)
-        assert not a.router.connect(B, 0.3)
+        assert not open_session(a.router, B, 0.3)
     assert sum("wrong cookie?" in record.message for record in caplog.records) == 2
     assert a.log == b.log == []
 
@@ -350,7 +351,7 @@ def test_a_node_of_another_protocol_is_refused_and_said_so_on_both_sides(
         ]
         why = f"refused: {C} speaks protocol {theirs}, {A} speaks {ours}"
         eventually(lambda: all(caplog.text.count(line) == 1 for line in [*heard, why]))
-        assert not a.router.connect(C, 0.3)  # it tries again and again, and says no more
+        assert not open_session(a.router, C, 0.3)  # it tries again and again, and says no more
         assert all(caplog.text.count(line) == 1 for line in [*heard, why])
         a.send(b.pid(), "still here")
         assert eventually(b.got) == ["still here"]
@@ -388,7 +389,7 @@ def test_one_who_waits_for_a_node_that_has_gone_is_told_soon(join: Join) -> None
     b.router.stop()
     eventually(lambda: a.got("down"))
     with within(3.0):
-        assert not a.router.connect(B, 4.0)
+        assert not open_session(a.router, B, 4.0)
 
 
 def test_a_link_does_not_poll_its_socket_during_the_handshake(join: Join, monkeypatch) -> None:
@@ -398,5 +399,5 @@ def test_a_link_does_not_poll_its_socket_during_the_handshake(join: Join, monkey
     a = join(A, discovery=[], timings=Timings(connect_timeout=0.5))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         a.router.join(B, f"tcp://127.0.0.1:{silent.getsockname()[1]}")
-        assert not a.router.connect(B)
+        assert not open_session(a.router, B)
     assert 0 < len(attempts) < 20

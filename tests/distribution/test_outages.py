@@ -15,6 +15,7 @@ from otpy.testing import eventually
 from tests.across.docs.output import shows
 from tests.distribution.meshes import LOG_TIMEOUT, meshed, needs_ipv6
 from tests.helpers.ports import free_port
+from tests.helpers.sessions import end_session
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 TICK = 0.5  # seconds
@@ -133,7 +134,7 @@ def test_no_warning_for_what_is_deliberate_or_explained(join, lines, warned_of):
     ]
     a = join(A, discovery=[listing], net_ticktime=TICK, refused=[cut.name], auto_connect="once")
     eventually(lambda: left.name in a.got("up"))
-    a.router.disconnect(left.name)
+    end_session(a.router, left.name)
     left.router.crash()
     eventually(lambda: lines("wrong cookie?") and lines("refused: this is other@"))
     foreign.router.crash()

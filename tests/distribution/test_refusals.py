@@ -11,6 +11,7 @@ from otpy._distribution.refusals import LINE_INTERVAL, Refusals
 from otpy._distribution.transport import Timings
 from otpy.testing import eventually
 from tests.distribution.meshes import meshed
+from tests.helpers.sessions import open_session
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 PAUSE = Timings().refusal_pause
@@ -60,7 +61,7 @@ def test_who_ends_in_the_handshake_is_not_said_to_have_a_wrong_cookie(join, capl
         end.start()
         a.router.join(B, f"tcp://127.0.0.1:{port}")
         end.join(5)
-    assert not a.router.connect(B, 1.0)
+    assert not open_session(a.router, B, 1.0)
     assert lines(caplog) == []
 
 

@@ -18,6 +18,7 @@ from otpy.testing._proxy import Proxy
 from tests.helpers import programs
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
+from tests.helpers.sessions import end_session, open_session
 from tests.helpers.waiting import until
 from tests.joining.databases import LOOPBACK, WAIT, each_store, problems
 
@@ -183,7 +184,7 @@ def test_a_lost_connection_is_made_again_without_any_row(db, hasty, monkeypatch)
     first, second = db.service(), db.service()
     monkeypatch.setattr(TABLES["postgres"], "read", lambda self: [])
     eventually(lambda: all("cluster_table" in problems(one) for one in (first, second)), WAIT)
-    assert first.router.disconnect(second.name)
+    assert end_session(first.router, second.name)
     eventually(lambda: sees(first, second), WAIT)
 
 
@@ -203,7 +204,7 @@ def test_a_successor_at_the_port_of_a_killed_node_causes_no_refusal(db, monkeypa
     killed.router.crash()
     successor = db.service(port=port)
     assert sees(successor, peer)
-    assert not peer.router.connect(killed.name)
+    assert not open_session(peer.router, killed.name)
     successor.stop()  # this logs the refusals that wait
     assert "refused" not in caplog.text
 

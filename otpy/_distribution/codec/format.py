@@ -85,7 +85,7 @@ class RunsCode(Exception):
 
 
 class Unfit(Exception):
-    """Raised if a value cannot be packed. ``path`` leads to that value, last step first."""
+    """Raised for a value that has no encoding. ``path`` leads to that value, last step first."""
 
     def __init__(self, why: str, *path: str) -> None:
         super().__init__(why)

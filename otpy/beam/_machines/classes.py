@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
+from otpy._distribution.codec.format import Unfit
 from otpy.terms.atom import MAX_ATOM, Atom, elixir, to_bytes
 from otpy.terms.data_class import is_dataclass
 from otpy.terms.errors import BadArgument
@@ -30,18 +31,13 @@ _FORM: Final = "__beam_form__"  # the attribute of a class that has its ``Form``
 _STRUCTS: WeakValueDictionary[str, type[Any]] = WeakValueDictionary()
 
 
-class TypeMismatch(Exception):
+class TypeMismatch(Unfit):
     """A value does not fit an annotation. ``path`` leads to that value, last step first.
 
     ``is_near`` is true if the value has the right tag, and only its fields are wrong.
     """
 
     is_near = False
-
-    def __init__(self, why: str) -> None:
-        super().__init__(why)
-        self.why = why
-        self.path: list[str] = []
 
     def __str__(self) -> str:
         path = "".join(reversed(self.path)).removeprefix(".")

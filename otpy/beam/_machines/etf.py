@@ -25,6 +25,7 @@ from typing import Any, Final
 
 import msgspec
 
+from otpy._distribution.codec.format import Unfit
 from otpy.beam._machines.classes import STRUCT, Form, form_of, struct_of
 from otpy.terms.atom import MAX_ATOM, Atom, from_bytes, to_bytes
 from otpy.terms.atom import ExternalFun as ExternalFun
@@ -150,15 +151,6 @@ class LocalNode(msgspec.Struct, frozen=True):
     inside: Creation
     node: str
     creation: int
-
-
-class _Refused(Exception):
-    """Raised for a value that has no term. ``path`` leads to that value, last step first."""
-
-    def __init__(self, why: str) -> None:
-        super().__init__(why)
-        self.why = why
-        self.path: list[str] = []
 
 
 class Codec:
@@ -482,7 +474,7 @@ class Codec:
         """Append the term of a value, without its version byte. Raises the same as ``encode``."""
         try:
             self._put(out, value, 0)
-        except _Refused as refused:
+        except Unfit as refused:
             path = "".join((what, *reversed(refused.path)))
             raise NotSendable(path[:200], refused.why) from None
         except RecursionError:  # the caller's stack was almost full already
@@ -522,7 +514,7 @@ class Codec:
             out += b"w\x04true" if value else b"w\x05false"
         elif kind is float:
             if not isfinite(value):
-                raise _Refused(f"{value} is not a float of Erlang")
+                raise Unfit(f"{value} is not a float of Erlang")
             out += b"F" + _F64.pack(value)
         elif kind is bytes:
             out += _HEAD.pack(BINARY, len(value))
@@ -566,18 +558,16 @@ class Codec:
         elif issubclass(kind, Enum):
             self._put(out, value.value, depth)
         else:
-            raise _Refused(
+            raise Unfit(
                 f"a {kind.__module__}.{kind.__qualname__} cannot be sent to a BEAM; send plain "
                 "values, or a data class with @tagged or @struct"
             )
 
     def _put_record(self, out: Output, record: NativeRecord, depth: int) -> None:
         if out.release < RECORDS_SINCE:
-            raise _Refused(
-                f"a native record needs a connected node of OTP {RECORDS_SINCE} or later"
-            )
+            raise Unfit(f"a native record needs a connected node of OTP {RECORDS_SINCE} or later")
         if len(record.fields) != len(record.values):
-            raise _Refused("a native record needs a value for each field")
+            raise Unfit("a native record needs a value for each field")
         out += _HEAD.pack(RECORD, len(record.fields)) + bytes((bool(record.is_exported),))
         for name in (record.module, record.name, *record.fields):
             self._put_atom(out, name)
@@ -586,7 +576,7 @@ class Codec:
     def _put_object(self, out: Output, form: Form, value: Any, depth: int) -> None:
         """Append the tuple or struct that an object stands for."""
         if depth >= MAX_DEPTH:
-            raise _Refused(f"nested deeper than {MAX_DEPTH}, or in a circle")
+            raise Unfit(f"nested deeper than {MAX_DEPTH}, or in a circle")
         size = len(form.fields) + 1
         if form.is_struct:
             out += _HEAD.pack(MAP, size)
@@ -601,25 +591,25 @@ class Codec:
                     self._put_atom(out, name)
                 self._put(out, getattr(value, name), depth + 1)
         except AttributeError:
-            raise _Refused(f"the field {name} has no value") from None
-        except _Refused as refused:
+            raise Unfit(f"the field {name} has no value") from None
+        except Unfit as refused:
             refused.path.append(f".{name}")
             raise
 
     def _put_items(self, out: Output, items: Any, depth: int) -> None:
         if depth >= MAX_DEPTH:
-            raise _Refused(f"nested deeper than {MAX_DEPTH}, or in a circle")
+            raise Unfit(f"nested deeper than {MAX_DEPTH}, or in a circle")
         number, put, depth = 0, self._put, depth + 1
         try:
             for number, item in enumerate(items):  # noqa: B007 - its last value is needed below
                 put(out, item, depth)
-        except _Refused as refused:
+        except Unfit as refused:
             refused.path.append(f"[{number}]")
             raise
 
     def _put_map(self, out: Output, pairs: list[tuple[Any, Any]], depth: int) -> None:
         if depth >= MAX_DEPTH:
-            raise _Refused(f"nested deeper than {MAX_DEPTH}, or in a circle")
+            raise Unfit(f"nested deeper than {MAX_DEPTH}, or in a circle")
         out += _HEAD.pack(MAP, len(pairs))
         # Keys that differ in Python may be one key there: b"a" and "a".
         seen: set[bytes] | None = set() if _may_coincide(pairs) else None
@@ -634,11 +624,11 @@ class Codec:
                     if out.release < TWO_ZEROS_SINCE:
                         term = term.replace(_MINUS_ZERO, _ZERO)
                     if term in seen:
-                        raise _Refused("the map has this key twice")
+                        raise Unfit("the map has this key twice")
                     seen.add(term)
                 place = "[{}]"
                 put(out, value, depth)
-        except _Refused as refused:
+        except Unfit as refused:
             refused.path.append(place.format(shown(key, 40)))
             raise
 
@@ -654,7 +644,7 @@ class Codec:
     def _new_atom(self, text: str) -> bytes:
         term = _atom_term(text)
         if text not in _OF_PROTOCOLS and next(self._room, None) is None:
-            raise _Refused(
+            raise Unfit(
                 f"the atom {shown(text, 80)} would be one more than {MAX_SENT}, and a BEAM never "
                 "frees an atom; send a str"
             )
@@ -737,7 +727,7 @@ def _creation_of(number: int, first: int) -> int:
         return first
     before = number >> PID_BITS
     if before >> CREATION_BITS:
-        raise _Refused(f"the number of a process is {number}")
+        raise Unfit(f"the number of a process is {number}")
     return first + (before << RESTART_BITS) & _LOW
 
 
@@ -793,7 +783,7 @@ def _integer_term(value: int) -> bytes:
         return b"b" + _I32.pack(value)
     bits = value.bit_length()
     if bits > MAX_BITS:
-        raise _Refused(f"an int of {bits} bits; a BEAM accepts {MAX_BITS} at most")
+        raise Unfit(f"an int of {bits} bits; a BEAM accepts {MAX_BITS} at most")
     raw = abs(value).to_bytes((bits + 7) // 8, "little")
     size = len(raw)
     head = bytes((SMALL_BIG, size)) if size < 256 else _HEAD.pack(LARGE_BIG, size)
@@ -805,9 +795,9 @@ def _atom_term(text: str) -> bytes:
     try:
         raw = text.encode()
     except UnicodeEncodeError:
-        raise _Refused(f"the atom {shown(text, 80)} is not valid Unicode") from None
+        raise Unfit(f"the atom {shown(text, 80)} is not valid Unicode") from None
     if len(text) > MAX_ATOM:
-        raise _Refused(f"an atom of {len(text)} characters; at most {MAX_ATOM} are allowed")
+        raise Unfit(f"an atom of {len(text)} characters; at most {MAX_ATOM} are allowed")
     size = len(raw)
     return (bytes((SMALL_ATOM_UTF8, size)) if size < 256 else b"v" + _U16.pack(size)) + raw
 
@@ -820,7 +810,7 @@ def _bytes_of(text: str) -> bytes:
     try:
         return to_bytes(text)
     except UnicodeEncodeError:
-        raise _Refused(f"the str {shown(text, 80)} is not valid Unicode") from None
+        raise Unfit(f"the str {shown(text, 80)} is not valid Unicode") from None
 
 
 def _put_long(out: bytearray, text: str) -> None:

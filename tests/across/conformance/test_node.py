@@ -29,6 +29,7 @@ from otpy.testing import eventually
 from otpy.testing._cluster import Cluster as Programs
 from tests.across.conformance.keepers import keeper_on, kept
 from tests.helpers.nodes import Cluster, cluster
+from tests.helpers.sessions import end_session
 from tests.helpers.time_limits import within
 
 __all__ = ["cluster"]
@@ -54,7 +55,7 @@ def is_down(message: Any) -> bool:
 def nothing_came(cluster: Cluster) -> bool:
     """Whether the mailbox is empty after everything that the mesh had to tell is told."""
     # What the I/O thread has to do is done in order: this comes after it.
-    assert not cluster.meshes["a"].disconnect(NOWHERE)
+    assert not end_session(cluster.meshes["a"], NOWHERE)
     found = process.info(self_pid(), "messages")
     assert found is not None
     return not found["messages"]

@@ -30,6 +30,7 @@ from otpy import (
 from otpy._distribution.mesh import Mesh
 from otpy._distribution.start import start_mesh
 from tests.devtools.benchmarks.between_hosts import stay_on_zeromq
+from tests.helpers.sessions import open_session
 
 HOST = "127.0.0.1"
 COOKIE = "the cookie of the benchmarks"  # with a cookie every frame goes through CURVE
@@ -83,7 +84,7 @@ class OtpyCaller(OtpyEnd):
 
     def connect(self) -> bool:
         limit = time.monotonic() + 20
-        while not self.mesh.connect(SERVER, 1.0):
+        while not open_session(self.mesh, SERVER, 1.0):
             if time.monotonic() > limit:
                 raise TimeoutError(f"{SERVER} does not answer")
             time.sleep(0.01)
