@@ -122,7 +122,8 @@ def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
 
 
 def _database(options: CronOptions) -> Database:
-    return ledger_of(options, {} if "ledger" in options else read_entries(options).all)
+    has_ledger = options.get("ledger") is not None
+    return ledger_of(options, {} if has_ledger else read_entries(options).all)
 
 
 def _key(options: CronOptions) -> object:

@@ -1,8 +1,7 @@
 """Django as the framework of this program (``_runtime/framework.py``)."""
 
-import re
-from collections.abc import AsyncGenerator, Generator, Iterator, Mapping
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, Generator, Mapping
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -12,13 +11,13 @@ from django.db.backends.signals import connection_created
 
 from otpy._runtime.logger import logger
 from otpy._stores.address import plain_url
-from otpy._stores.redis import RedisUrl, redis_url
 from otpy.cron._database import Database
 from otpy.cron._entry import Planned
 from otpy.cron._options import read_entries
 from otpy.cron._redis import RedisDatabase
 from otpy.cron._scheduler import NAME
 from otpy.cron._trees import crons_in
+from otpy.django._caches import check_not_a_cache
 from otpy.django._databases import address_of
 from otpy.django._ledger import DatabaseLedger, StandInLedger
 from otpy.django._settings import IN_SETTINGS, Settings, is_testing, read_settings
@@ -100,7 +99,7 @@ class Django:
         Raises ``BadArgument`` for a ledger that Django could delete.
         """
         if isinstance(ledger, RedisDatabase):
-            _check_not_a_cache(ledger.url)
+            check_not_a_cache(ledger.url)
         return StandInLedger(ledger) if is_testing() and not ledger.needs_node else ledger
 
     def table_of_test(self, name: str) -> object:
@@ -151,33 +150,3 @@ def _logging_errors(close: Any) -> None:
         close()
     except Exception:
         LOG.exception("a connection of Django could not be closed")
-
-
-def _check_not_a_cache(url: object) -> None:
-    """Raise ``BadArgument`` if a ledger shares its Redis database with a cache of Django."""
-    ledger = redis_url(url)
-    for alias, cache in conf.settings.CACHES.items():
-        if any(
-            one.db == ledger.db and _servers(one) & _servers(ledger) for one in _redis_urls(cache)
-        ):
-            raise BadArgument(
-                f"the ledger of cron is in the Redis database of CACHES[{alias!r}], so "
-                "cache.clear() would delete it. Give the cache another database number, as in "
-                f"redis://HOST/{ledger.db + 1}"
-            )
-
-
-def _redis_urls(cache: dict[str, Any]) -> Iterator[RedisUrl]:
-    location: Any = cache.get("LOCATION", "")
-    if not re.search("(?i)redis|valkey", cache.get("BACKEND", "")):
-        return
-    for text in re.split("[;,]", location) if isinstance(location, str) else location:
-        with suppress(BadArgument):  # otpy cannot parse every URL of a cache
-            url = redis_url(text)
-            if not re.search(r"/\d+(\?|$)|[?&]db=", text):  # a number in the URL has priority
-                url.db = int(cache.get("OPTIONS", {}).get("db", 0))
-            yield url
-
-
-def _servers(url: RedisUrl) -> set[tuple[str, int, str]]:
-    return {(host.replace("localhost", "127.0.0.1"), port, url.master) for host, port in url.hosts}

@@ -21,7 +21,7 @@ from otpy.election import _mysql as mysql
 from otpy.election import _postgres as postgres
 from otpy.election._lock import WithLock
 from otpy.election._machine import DEADLINES_PER_TTL
-from otpy.election._shared.stores import running_pool
+from otpy.election._shared.client import running_pool
 from otpy.election._spread.bids import check_spread
 from otpy.election._sqlite import SqliteElection
 from otpy.election._stand_ins import full_name, stand_in

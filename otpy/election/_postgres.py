@@ -50,10 +50,11 @@ from otpy.election._fence.sweep import StillOpen, sweep
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._postgres_notices import listen, warn_of_refused_notices
+from otpy.election._shared.client import Client
 from otpy.election._shared.jobs import Job
 from otpy.election._shared.listener import SharedWatch
 from otpy.election._shared.pool import Locked
-from otpy.election._shared.stores import Client, TableStore, check_format
+from otpy.election._shared.stores import TableStore, check_format
 from otpy.election.store import LONGEST_NAME, TTL, Now, StoreElection, check_ttl
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -12,7 +11,7 @@ from typing import Any
 
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
+from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
@@ -29,6 +28,12 @@ from otpy.observer._link import is_foreign
 from otpy.observer._permissions import Access as Access
 from otpy.observer._permissions import allowed, visitor
 from otpy.observer._poller import POLL_INTERVAL, ClusterPoller
+from otpy.observer._streams import (
+    Stopping,
+    message,
+    stream,
+    unless_stopped,
+)
 from otpy.observer._threads import begin
 from otpy.terms.errors import BadArgument, OtpyError
 from otpy.terms.texts import shown
@@ -45,8 +50,6 @@ MAX_TEXT = 2_000  # characters of one part of a query
 MAX_BODY_BYTES = 10_000  # bytes of a request for an action
 
 Handler = Callable[["Observer", Request, frozenset[str]], Awaitable[Response]]
-STOP_POLL = 0.2  # seconds between two checks whether the server stops
-RECONNECT_MILLISECONDS = 2_000  # milliseconds after which a browser connects again
 
 
 def app(
@@ -216,43 +219,3 @@ async def _act(observer: Observer, request: Request, may: Collection[str]) -> Re
         return refused("Expected a JSON object.", 400)
     act = partial(actions.act, observer.poller, action, order, visitor(request.scope))
     return JSONResponse(await asyncio.wrap_future(begin(act)), 200, SAFE)
-
-
-class Stopping(Exception):
-    """The server stops."""
-
-
-async def unless_stopped[T](waited: Awaitable[T]) -> T:
-    """Wait for something; raise ``Stopping`` if the server stops meanwhile.
-
-    uvicorn waits for its connections before it ends, and does not notify an application of that. So
-    each stream polls the server, whose method is the handler of SIGINT or SIGTERM.
-    """
-    future = asyncio.ensure_future(waited)
-    try:
-        while not (await asyncio.wait([future], timeout=STOP_POLL))[0]:
-            for number in (signal.SIGINT, signal.SIGTERM):
-                server = getattr(signal.getsignal(number), "__self__", None)
-                if getattr(server, "should_exit", False):
-                    raise Stopping
-        return future.result()
-    finally:
-        future.cancel()
-
-
-def message(data: Any) -> str:
-    return f"data: {json.dumps(data, separators=(',', ':'))}\n\n"
-
-
-async def _until_stopped(messages: AsyncIterator[str]) -> AsyncIterator[str]:
-    yield f"retry: {RECONNECT_MILLISECONDS}\n\n"
-    try:
-        async for one in messages:
-            yield one
-    except Stopping:
-        pass
-
-
-def stream(messages: AsyncIterator[str]) -> StreamingResponse:
-    headers = {**SAFE, "X-Accel-Buffering": "no"}  # nginx would collect them
-    return StreamingResponse(_until_stopped(messages), 200, headers, "text/event-stream")

@@ -17,6 +17,7 @@ Stores and watches wait only for messages here, so an election needs no thread e
 | ``service.py`` | the base of the two kinds of process that elections share |
 | ``jobs.py`` | the requests that wait for a connection, and their order |
 | ``pool.py`` | the process that gives jobs to connections |
+| ``client.py`` | how a store makes a request |
 | ``listener.py`` | the process that learns of released keys, and the watch that uses it |
-| ``stores.py`` | the base of the stores, and how they make a request |
+| ``stores.py`` | what the stores that use these have in common |
 """

@@ -1,7 +1,7 @@
 """The requests of a candidate with ``spread=True``, which may leave a free key to another node."""
 
 from otpy.election._answers import Acquired, Holder, Lost, Taken, Undecided
-from otpy.election._shared.stores import Busy
+from otpy.election._shared.client import Busy
 from otpy.election._spread.balancer import Balancer
 from otpy.election._spread.bids import PREFIX, node_of
 from otpy.election.store import RowStore, Store

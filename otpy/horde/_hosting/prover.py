@@ -11,11 +11,10 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy._runtime._mistakes import warn_once
-from otpy.horde._key.horde import LocalHorde
 from otpy.horde._members._machines.admission import Verdict
 from otpy.horde._routing.addresses import GATEWAY
 from otpy.horde._storage.job import Job
-from otpy.horde._storage.proof_rows import MAX_ROWS, PROOF, new_proof, removal, remove_leftovers
+from otpy.horde._storage.proof_rows import MAX_ROWS, PROOF, new_proof, removal
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Write
 from otpy.terms._doubling import Doubling
@@ -31,7 +30,6 @@ SECOND_LOOK = 0.1
 OUTAGE_PAUSE = 0.25  # seconds between two attempts while a database cannot be read
 # Seconds between two attempts while the database cannot be written, or the two databases differ.
 PAUSES = Doubling(0.5, 60.0)
-INTERVAL = 10.0  # seconds between two searches for abandoned proofs
 
 
 class Prover:
@@ -108,13 +106,3 @@ class Prover:
             return gen_server.call(At(GATEWAY, self.other.node), question, ANSWER_TIMEOUT)
         except CallExit:
             return "failed", None
-
-
-def keep_removing_leftovers(horde: LocalHorde, queue: TableQueue) -> None:
-    process.monitor(horde.pid)
-    while not horde.is_leaving:  # leave the database to the last saves of the stopping keys
-        with suppress(StoreError):  # the waker already reports database outages
-            queue.query(lambda table: remove_leftovers(table, horde.node.clock.wall()))
-        with suppress(ReceiveTimeout):
-            process.receive(Down, timeout=INTERVAL)
-            return

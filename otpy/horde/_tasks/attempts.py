@@ -18,6 +18,7 @@ from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks._machines.schedule import HAS_RETURNED, Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
+from otpy.horde._tasks.secrets import secrets_in
 from otpy.horde._tasks.traces import note_error
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
@@ -25,7 +26,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
 from otpy.terms.plain import error_name, sendable
 from otpy.terms.reasons import KILL
-from otpy.terms.secrets import SHORTEST_PIECE, is_secret_name, redacted_error
+from otpy.terms.secrets import redacted_error
 from otpy.terms.texts import shown, text_of
 
 TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
@@ -42,36 +43,6 @@ End = tuple[Any, Exception | None]  # a result, or an error
 def error_text(error: BaseException, secrets: Iterable[str] = ()) -> str:
     """Return the text of an error for saving in the row: shortened, and without secrets."""
     return sendable(redacted_error(f"{error_name(error)}: {text_of(error)}", secrets))[:MAX_ERROR]
-
-
-def named_arguments(
-    function: Any, args: Iterable[Any], keywords: dict[str, Any]
-) -> dict[str, Any] | None:
-    """Return the positional arguments by parameter name.
-
-    Return None if the names are uncertain, because a secret under the wrong name would not be
-    hidden.
-    """
-    try:
-        found = signature(function)
-        found.bind(*args, **keywords)
-    except TypeError, ValueError:
-        return None
-    first = next(iter(found.parameters.values()), None)
-    is_forwarding = first is not None and first.kind is first.VAR_POSITIONAL
-    # A decorator may insert a positional argument. The saved arguments would then be matched with
-    # the wrong parameter names, and a secret could go unrecognized.
-    may_shift = hasattr(function, "__wrapped__") and any(map(is_secret_name, found.parameters))
-    return None if is_forwarding or may_shift else found.bind_partial(*args).arguments
-
-
-def secrets_in(function: Any, args: Iterable[Any], keywords: dict[str, Any]) -> list[str]:
-    """Return the strings among the arguments that may be secret, which an error might quote."""
-    named = named_arguments(function, args, keywords)
-    values = [*args] if named is None else []
-    values += (x for name, x in (keywords | (named or {})).items() if is_secret_name(name))
-    texts = (one for one in values if type(one) is str and len(one) >= SHORTEST_PIECE)
-    return sorted(texts, key=len, reverse=True)
 
 
 def last_frames(error: BaseException) -> str | None:

@@ -1,4 +1,4 @@
-"""The views of a stored key: in a list, on its own and in an export, and its tasks' arguments.
+"""The views of a stored key: in a list, on its own, and in an export.
 
 They are plain data, because the program that asks lacks the user's classes. A row that cannot be
 read has the reason in ``error``, and None for what is unknown.
@@ -8,39 +8,29 @@ import json
 import math
 from base64 import b64encode
 from collections import deque
-from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
 from enum import Enum
 from typing import Any
 
-from otpy._behaviours._methods import MethodCall
-from otpy._distribution.codec import DecodeError, decode, decoding
-from otpy._distribution.codec.format import read
 from otpy._distribution.codec.layouts import EXTRA, PRIVATE, ConvertedLayout, Layout, layout_of
-from otpy._distribution.codec.salvaging import salvaged
 from otpy._distribution.codec.text_values import TEXTS
-from otpy._distribution.codec.unpacking import missing_in
 from otpy._inspection._key_labels import label_of
 from otpy._system.dates import utc_time
 from otpy.gen_server import GenServer
-from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.row_names import RowNames, is_of_script
 from otpy.horde._storage.sql import RowRefused
 from otpy.horde._storage.stored_key import StoredTask, body_in, class_in, key_in, stored_key
-from otpy.horde._tasks.attempts import named_arguments
 from otpy.horde._tasks.room import need_of
 from otpy.terms.plain import class_name, error_name, plain, sendable
-from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, is_secret_name, redacted
+from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, redacted
 from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
 View = dict[str, Any]
 MAX_TEXT = 4_000  # the most characters that are shown of a state
-MAX_ARGUMENTS = 30  # the most arguments that are shown for one task
-MAX_ARGUMENT_TEXT = 1_000  # the most characters that are shown for one argument
 
 
 def of_class(names: RowNames, row: Columns) -> View:
@@ -130,7 +120,7 @@ def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
         state = stored_key(names, row, row.owner(names)).state
         if not with_secrets:
             cls = class_in(names, row)
-            form.has_hidden |= cls._otpy_hides_state or _formats_status(cls)
+            form.has_hidden |= cls._otpy_hides_state or formats_status(cls)
             state = _visible(cls, state)
         line["state"] = form.of(state)
     except RowRefused as error:
@@ -144,7 +134,7 @@ def _iso(seconds: float | None) -> str | None:
     return None if seconds is None else utc_time(seconds).isoformat()
 
 
-def _formats_status(cls: Any) -> bool:
+def formats_status(cls: Any) -> bool:
     return cls.format_status is not vars(GenServer)["format_status"]
 
 
@@ -152,7 +142,7 @@ def _visible(cls: Any, state: Any) -> Any:
     """Return what a class lets tools see of a state. Neither ``__init__`` nor ``init`` runs."""
     if cls._otpy_hides_state:
         return HIDDEN_STATE
-    if not _formats_status(cls):
+    if not formats_status(cls):
         return state
     # The row holds the result of ``hand_off``, in which ``format_status`` may not find the secrets.
     if hasattr(cls, "hand_off"):
@@ -228,65 +218,3 @@ def _is_secret(value: object, name: str) -> bool:
 
 # The arguments of a saved task. Most secrets are recognized by their names, so each positional
 # argument gets the name of its parameter. If the deployed code lacks that name, it is hidden.
-
-
-def arguments_of(task: Task, cls: type | None) -> list[str]:
-    """Return a text such as ``to='ann'`` for each argument. ``cls`` is the class of the key."""
-    if _is_private(cls):
-        return [HIDDEN_STATE]
-    try:
-        texts = decoding(_texts, task)
-    except DecodeError as error:
-        texts = [f"<unreadable: {error}>"]
-    if len(texts) > MAX_ARGUMENTS:
-        texts[MAX_ARGUMENTS:] = ["..."]
-    return [sendable(redacted(text)) for text in texts]
-
-
-def _is_private(cls: Any) -> bool:
-    """Return whether a class hides values from reports. A class that is not loaded counts too."""
-    return getattr(cls, "_otpy_hides_state", True) or _formats_status(cls)
-
-
-def _texts(task: Task) -> list[str]:
-    if task.receiver is not None:
-        _, (receiver, _), request = _parts(task.work)
-        return [HIDDEN_STATE] if _is_private(receiver) else _of_request(request)
-    if not task.work:  # a timer has no function, so show the arguments of its method
-        return _of_request(_parts(task.then or b"")[0])
-    function, args, keywords = _parts(task.work)
-    return _positional(function, args, keywords) + _named(keywords)
-
-
-def _parts(data: bytes) -> Any:
-    """Decode a tuple, with placeholders for functions and classes that this node lacks."""
-    try:
-        return decode(data)
-    except DecodeError:
-        parts = salvaged(read(data))
-        if type(parts) is not tuple:
-            raise
-        return [*parts]
-
-
-def _of_request(request: Any) -> list[str]:
-    return _named(request.arguments) if type(request) is MethodCall else [_argument_text(request)]
-
-
-def _positional(function: Any, args: Iterable[Any], keywords: dict[str, Any]) -> list[str]:
-    named = named_arguments(function, args, keywords)
-    return [HIDDEN_STATE for _ in args] if named is None else _named(named)
-
-
-def _named(arguments: dict[str, Any]) -> list[str]:
-    if type(arguments) is not dict:  # a placeholder for arguments that could not be decoded
-        return [_argument_text(arguments)]
-    return [
-        f"{name}={HIDDEN if is_secret_name(name) else _argument_text(value)}"
-        for name, value in arguments.items()
-    ]
-
-
-def _argument_text(value: Any) -> str:
-    gap = missing_in([value])
-    return shown(value, MAX_ARGUMENT_TEXT) if gap is None else f"<unreadable: {gap.why}>"
