@@ -697,9 +697,9 @@ class Turn:
 
 def _slot_row(row: Row) -> SlotRow:
     name, slot, at, state, attempt, holder, until, started, finished, reason = row
-    state = "waiting" if state == "new" else state
+    shown: State = "waiting" if state == "new" else state
     times = _time(until), _time(started), _time(finished)
-    return SlotRow(name, slot, _time(at), state, attempt, holder, *times, reason)
+    return SlotRow(name, slot, _time(at), shown, attempt, holder, *times, reason)
 
 
 def _recency(row: SlotRow) -> tuple[bool, datetime, str]:

@@ -7,6 +7,7 @@ file or ask a server. It stands for the first database that the simulation comes
 
 import os
 import re
+from typing import Any
 
 from otpy._stores.address import is_function, plain_url, sqlite_path, unquoted
 from otpy.cron._database import Database
@@ -28,6 +29,11 @@ class Twins:
         if key not in self._ledgers:
             self._ledgers[key] = MemoryDatabase()
         return self._ledgers[key].again()
+
+
+def twins_of(scheduler: Any) -> Twins:
+    twins: dict[type, Twins] = scheduler.twins
+    return twins.setdefault(Twins, Twins())
 
 
 def _place(ledger: object) -> str:

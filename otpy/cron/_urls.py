@@ -26,7 +26,7 @@ from otpy.cron._database import Database, Transaction
 from otpy.cron._default_ledger import DefaultDatabase
 from otpy.cron._entry import Planned
 from otpy.cron._move import Move
-from otpy.cron._simulated import Twins
+from otpy.cron._simulated import twins_of
 from otpy.cron._sqlite import MemoryDatabase, SqliteDatabase
 from otpy.terms.defaults import NO_CLUSTER_IN_TESTS
 from otpy.terms.errors import BadArgument, StoreRefused
@@ -55,8 +55,7 @@ def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Dat
     is_simulated = THREAD.sched is not None and THREAD.sched.simulated
     cluster = _cluster(crontab, is_simulated) if ledger is None else None
     if is_simulated and (ledger is None or _is_outside(ledger, schema)):
-        twins: Twins = THREAD.sched.twins.setdefault(Twins, Twins())
-        return twins.connect(ledger, schema)
+        return twins_of(THREAD.sched).connect(ledger, schema)
     if cluster is not None:
         return _in_cluster(*cluster, schema, crontab)
     database = _in_file(options, crontab) if ledger is None else open_database(ledger)
