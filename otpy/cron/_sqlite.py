@@ -48,7 +48,7 @@ class SqliteDatabase(SqliteFile, Database):
 
     def __init__(self, path: str) -> None:
         super().__init__(path)
-        self.job_lock: JobLock = JobLock()
+        self.job_lock: JobLock = JobLock()  # pyright: ignore[reportIncompatibleVariableOverride]
 
     def open(self) -> None:
         folder = os.path.dirname(os.path.abspath(self.path))

@@ -60,7 +60,7 @@ class DatabaseLedger(Database):
         self._own: Database | None = None  # otpy's connection
         self._origin: DatabaseLedger | None = None  # its clock serves until this ledger connects
         self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
-        self.job_lock: JobLock = JobLock()
+        self.job_lock: JobLock = JobLock()  # pyright: ignore[reportIncompatibleVariableOverride]
         self._default_of: Mapping[str, Planned] | None = None  # a crontab that names no ledger
 
     def __repr__(self) -> str:
