@@ -34,7 +34,7 @@ from otpy.terms.hashing import partition_of
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import CalledBack, Seconds, is_tuple, is_whole
+from otpy.terms.values import CalledBack, Seconds, in_seconds, is_tuple, is_whole
 
 Name = str | type | Global | Via
 WithArguments = Callable[[list[Any], int], Any]
@@ -156,6 +156,7 @@ def start_link(
     ``StartError``. In a coroutine it raises ``WouldBlockLoop``, like every function here that
     calls a supervisor.
     """
+    max_seconds = in_seconds(max_seconds)
     current_for_blocking("partition_supervisor.start_link")
     if not isinstance(name, (str, type, Global, Via)):
         raise BadArgument(f"name={shown(name)}; expected a str, a class, Global(...) or Via(...)")

@@ -533,12 +533,13 @@ def start_link(
     ``aio.supervisor.start_link``, because every function of this module that calls a supervisor
     raises ``WouldBlockLoop`` there.
     """
+    max_seconds = in_seconds(max_seconds)
     current_for_blocking("supervisor.start_link")
     check_flag("green", green)
     flags: FlagOptions = {
         "strategy": strategy,
         "max_restarts": max_restarts,
-        "max_seconds": in_seconds(max_seconds),
+        "max_seconds": max_seconds,
         "auto_shutdown": auto_shutdown,
     }
     if isinstance(children, type):

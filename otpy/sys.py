@@ -86,6 +86,7 @@ def replace_state(
 
     If ``change`` raises, the state stays and ``CallExit(("callback_failed", why))`` is raised.
     """
+    timeout = in_seconds(timeout)
     check_function("sys.replace_state", change)
     return _ask(server, "replace_state", timeout, change)
 
@@ -115,6 +116,7 @@ def statistics(server: Dest, flag: bool | Literal["get"], timeout: Seconds | Non
 
     The counts are messages_in and messages_out (replies), without system messages.
     """
+    timeout = in_seconds(timeout)
     if not is_statistics(flag):
         raise BadArgument(f"statistics: {shown(flag)}; expected True, False or 'get'")
     return _ask(server, "statistics", timeout, flag)
@@ -129,6 +131,7 @@ def log(
     ``("out", reply, pid)``. As a message, a call is ``("$gen_call", pid, request)`` and a cast
     ``("$gen_cast", request)``.
     """
+    timeout = in_seconds(timeout)
     if not is_log(keep):
         raise BadArgument(
             f"log: {shown(keep)}; expected how many events to keep, True, False, 'get' or 'print'"
@@ -138,6 +141,7 @@ def log(
 
 def trace(server: Dest, flag: bool, timeout: Seconds | None = 5.0) -> None:
     """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
+    timeout = in_seconds(timeout)
     check_flag("trace", flag)
     _ask(server, "trace", timeout, flag)
 
@@ -147,6 +151,7 @@ def log_to_file(server: Dest, path: str | Literal[False], timeout: Seconds | Non
 
     Raises ``CallExit(("open_file", why))`` if it cannot be written.
     """
+    timeout = in_seconds(timeout)
     if not is_path(path):
         raise BadArgument(f"log_to_file: {shown(path)}; expected the name of a file, or False")
     _ask(server, "log_to_file", timeout, path)
@@ -159,6 +164,7 @@ def install(server: Dest, function: ByName[Any], timeout: Seconds | None = 5.0) 
     "done" to be removed. If it raises, the server logs the error and removes the function. Without
     an id, the function itself is the id. If the id is installed already, nothing changes.
     """
+    timeout = in_seconds(timeout)
     parts: tuple[Any, ...] = function if is_tuple(function) else ()
     if len(parts) == 2:
         parts = (parts[0], *parts)
@@ -189,6 +195,7 @@ def change_code(
     class and state then stay. If the server is not suspended, the reason is
     ("unknown_system_msg", ("change_code", ...)).
     """
+    timeout = in_seconds(timeout)
     if not isinstance(module, type):
         raise BadArgument(f"change_code: {shown(module)}; expected the class that takes over")
     request = (module, old_vsn, extra)

@@ -39,6 +39,7 @@ from otpy.terms.values import (
     Iterated,
     Seconds,
     all_in_seconds,
+    in_seconds,
     is_list,
 )
 
@@ -312,6 +313,7 @@ def async_stream[A, T](
     ``shutdown`` is as in ``task_supervisor.async_``. The iterator raises
     ``ChildError("max_children")`` if the supervisor has no room for a further task.
     """
+    shutdown = in_seconds(shutdown)
     return _stream("async_stream", supervisor, enumerable, fn, args, True, shutdown, options)
 
 
@@ -329,6 +331,7 @@ def async_stream_nolink[A, T](
     A task that fails does not end the caller, which gets ``Exited(reason)`` as that task's result.
     If the caller ends, its tasks go on.
     """
+    shutdown = in_seconds(shutdown)
     return _stream(
         "async_stream_nolink", supervisor, enumerable, fn, args, False, shutdown, options
     )

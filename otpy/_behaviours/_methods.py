@@ -139,7 +139,7 @@ class RequestMethod(Generic[S, P, T_co]):
             )
         self.function, self.raises = function, raises
         self.is_read_only = is_read_only
-        self.is_checked = is_read_only or is_test_program()  # so that other requests pay nothing
+        self.may_be_patched = is_test_program()  # so that production pays for no check
         self.__doc__, self.__code__ = function.__doc__, function.__code__  # for help and stacks
         whole = signature(function)
         parameters = [*whole.parameters.values()]
@@ -162,6 +162,7 @@ class RequestMethod(Generic[S, P, T_co]):
     def __set_name__(self, owner: type, name: str) -> None:
         if not self.name:  # a second name is an alias
             self.name, self.build = name, self._builder(owner.__name__, name)
+            self.namespace = vars(owner)
 
     def _builder(self, owner: str, name: str) -> Callable[..., MethodCall]:
         positional, optional, required = self.positional, self.optional, len(self.required)
@@ -372,8 +373,8 @@ def refusal(why: str) -> Reply[Any]:
     return Reply(Failure(Unhandled(("unknown_request", why), final=True)))
 
 
-# ``host`` has the server's object as its ``module``, and the flag ``checks_read_only``, which is
-# set in tests. It is a loop, or a child's ``Callbacks``.
+# ``host`` has the server's object as its ``module``, and the flag ``checks_read_only``. It is a
+# loop, or a child's ``Callbacks``.
 
 
 def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> Any:
@@ -393,11 +394,13 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
         arguments = method.fitted(request)
         if isinstance(arguments, str):
             return refusal(arguments)
-    check = None
-    if method.is_checked and host.checks_read_only:
-        if complaint := method.patch_complaint(type(server)):
+    if method.may_be_patched:
+        present = vars(type(server)).get(method.name, method.namespace.get(method.name))
+        if present is not method and (complaint := method.patch_complaint(type(server))):
             return refusal(complaint)
-        check = ReadOnlyCheck(server, method.name, state) if method.is_read_only else None
+    check = None
+    if method.is_read_only and host.checks_read_only:
+        check = ReadOnlyCheck(server, method.name, state)
     try:
         result = method.function(server, state, **arguments)
     except method.raises as error:

@@ -353,11 +353,12 @@ def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> A
 
 
 def _await_result(what: str, source: Any, timeout: Within, delete: bool, gives_up: bool) -> Any:
+    timeout = in_seconds(timeout)
     me = current_for_blocking(f"gen_server.{what}")
     asked = PendingResponse(what, source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    response = await_answer(me, asked, deadline_of(me, in_seconds(timeout)))
+    response = await_answer(me, asked, deadline_of(me, timeout))
     if response is None and gives_up:
         response = asked.give_up(me, forget)
     return "timeout" if response is None else _result_of(asked, response)

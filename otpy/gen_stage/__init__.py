@@ -83,7 +83,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import ByName, Seconds, is_whole
+from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
 
 S = TypeVar("S")
 QUICK_READ = 0.001  # seconds of a read after which ``from_enumerable`` reads twice as many events
@@ -254,6 +254,7 @@ def start_link(
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage linked to the caller, as ``gen_server.start_link`` starts a server."""
+    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start_link")
     _check_module(module)
     return gen_server.start_link(
@@ -271,6 +272,7 @@ def start(
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage as ``start_link`` does, without a link."""
+    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start")
     _check_module(module)
     return gen_server.start(

@@ -347,10 +347,11 @@ def _start(
     max_queue: int | None,
     overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
+    timeout = in_seconds(timeout)
     me = current_for_blocking(f"gen_statem.{how}")
     _check_module(module)
     limit = limit_options(max_queue, overflow, module._otpy_limit)
-    return start_and_wait(me, how, StatemLoop, module, arg, name, in_seconds(timeout), limit)
+    return start_and_wait(me, how, StatemLoop, module, arg, name, timeout, limit)
 
 
 def enter_loop[S, D](
