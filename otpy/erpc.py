@@ -52,7 +52,7 @@ from otpy.terms.messages import Down, SpawnReply
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import NOCONNECTION, Crash, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import ByName, is_tuple, same
+from otpy.terms.values import ByName, in_seconds, is_tuple, same
 
 # Running a function in a process of another node, and receiving its outcome.
 #
@@ -349,6 +349,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     Raises ``RemoteError``, with the ``label``; ``RemoteTimeout``, which cancels the requests;
     ``BadArgument`` if no value can arrive any more; in a coroutine ``WouldBlockLoop``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("erpc.receive_response")
     asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
@@ -374,6 +375,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     timeout it returns "no_response", and the caller can wait again. Otherwise raises as
     ``receive_response``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("erpc.wait_response")
     asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:

@@ -23,7 +23,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import AlreadyStarted
 from otpy.terms.reasons import Crash
-from otpy.terms.values import ByName, is_tuple
+from otpy.terms.values import ByName, in_seconds, is_tuple
 
 
 class BadRpc(DataClass, frozen=True):
@@ -165,6 +165,7 @@ def nb_yield(
     Returns ``("value", value)`` with the value that ``yield_`` returns. After the timeout it
     returns "timeout", and the caller can ask again.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("rpc.nb_yield")
     asked = PendingResponse("nb_yield", key, KINDS, delete=True)
     message = await_answer(me, asked, deadline_of(me, timeout))
