@@ -10,7 +10,7 @@ from otpy import GenServer, gen_server
 from otpy._distribution.codec import encode_stored
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks.methods import saved_request
-from otpy.horde._tools.views import arguments_of
+from otpy.horde._tools.task_arguments import arguments_of
 from tests.horde.workers import workshop as workshop
 
 

@@ -1,7 +1,7 @@
 """The periodic queries of a horde do not compete with the last saves of its keys."""
 
 from otpy import process
-from otpy.horde._hosting.prover import INTERVAL
+from otpy.horde._hosting.leftovers import INTERVAL
 from otpy.horde._storage.queue import TableQueue
 from tests.horde.carts import Cart
 from tests.horde.key_shop import A
