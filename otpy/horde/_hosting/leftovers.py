@@ -9,10 +9,16 @@ from otpy.horde._storage.queue import TableQueue
 from otpy.terms.errors import ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 
-INTERVAL = 10.0  # seconds between two searches for abandoned proofs
+INTERVAL = 10.0  # seconds between two searches for proofs
 
 
-def keep_removing_leftovers(horde: LocalHorde, queue: TableQueue) -> None:
+def start_removing_leftovers(horde: LocalHorde) -> None:
+    """Start the background process that removes proofs, if the horde has a table."""
+    if (queue := horde.storage.queue) is not None:
+        horde.node.make("green", _run, (horde, queue)).start()
+
+
+def _run(horde: LocalHorde, queue: TableQueue) -> None:
     process.monitor(horde.pid)
     while not horde.is_leaving:  # leave the database to the last saves of the stopping keys
         with suppress(StoreError):  # the waker already reports database outages
