@@ -42,10 +42,10 @@ from otpy._simulation.faults import (
     checked_side,
     lasts,
 )
-from otpy._simulation.raft_store import SimulatedStore
-from otpy._simulation.scheduler import Simulation, VirtualClock
+from otpy._simulation.scheduler import Simulation
 from otpy._simulation.timeline import History
-from otpy.ra._store import Folders
+from otpy.ra._machines.state import Write
+from otpy.ra._store import Folders, MemoryStore
 from otpy.terms.defaults import (
     AUTO_CONNECT,
     LEASE_TIME,
@@ -64,8 +64,9 @@ from otpy.terms.values import Seconds, in_seconds
 SHORTEST, LONGEST = 0.0001, 0.001  # seconds that a frame travels
 
 
-def _later_than(clock: VirtualClock, instant: float) -> Callable[[], bool]:
-    return lambda: clock.time > instant
+USUAL_SYNC = 0.002  # seconds that a write takes at most, unless it is a slow one
+SLOW_SYNC = 0.2  # seconds that a slow write takes at most
+SLOW_SHARE = 0.02  # the share of all writes
 
 
 def _simulated(options: dict[str, Any]) -> NodeOptions:
@@ -78,6 +79,24 @@ def _simulated(options: dict[str, Any]) -> NodeOptions:
             )
     check_seconds("orphan_grace", options["orphan_grace"])
     return NodeOptions(**options)
+
+
+class SimulatedStore(MemoryStore):
+    """A store whose writes take virtual time, and which survives the crashes of its node.
+
+    As with SQLite, a crash during a write leaves all of that write or nothing. The seed decides at
+    which instant of the write the data becomes durable.
+    """
+
+    def __init__(self, draw: Random) -> None:
+        super().__init__()
+        self._draw = draw
+
+    def write(self, batch: Sequence[tuple[str, Write]]) -> None:
+        longest = SLOW_SYNC if self._draw.random() < SLOW_SHARE else USUAL_SYNC
+        process.sleep(self._draw.uniform(0.0, longest / 2))
+        super().write(batch)
+        process.sleep(self._draw.uniform(0.0, longest / 2))
 
 
 class ClusterSimulation(Simulation):
@@ -191,9 +210,7 @@ class ClusterSimulation(Simulation):
 
     def _raft_store(self, name: str, folder: Path) -> SimulatedStore:
         """Return the store that stands for a folder of ``ra`` on a node, also after a restart."""
-        if (name, folder) not in self._raft_stores:
-            self._raft_stores[name, folder] = SimulatedStore(self.sched.draw)
-        return self._raft_stores[name, folder]
+        return self._raft_stores.setdefault((name, folder), SimulatedStore(self.sched.draw))
 
     def _ended(self, node: Node, error: ProcessExit, failure: Exception) -> None:
         """Keep the error ``failure`` for ``check``, unless ``start`` ended because its node did."""
@@ -223,20 +240,20 @@ class ClusterSimulation(Simulation):
         Raises ``TimeoutError`` after ``seconds`` virtual seconds.
         """
         seconds = in_seconds(seconds)
-        with self.sched.sandbox.up():  # once, not in every step
-            return self._wait(condition, seconds)
-
-    def _wait(self, condition: Callable[[], bool], seconds: float) -> float:
         clock = self.sched.clock
         began = clock.time
-        while not condition():
-            if clock.time - began > seconds:
-                raise TimeoutError(f"seed {self.seed}: not so after {seconds} virtual seconds")
-            # One step: until the next instant at which something happens.
-            instant = clock.time
-            self.sched.drive(_later_than(clock, instant), seconds)
-            self.check()
+        with self.sched.sandbox.up():  # once, not in every step
+            while not condition():
+                if clock.time - began > seconds:
+                    raise TimeoutError(f"seed {self.seed}: not so after {seconds} virtual seconds")
+                self._run_until_next_instant(seconds)
         return clock.time - began
+
+    def _run_until_next_instant(self, limit: float) -> None:
+        clock = self.sched.clock
+        instant = clock.time
+        self.sched.drive(lambda: clock.time > instant, limit)
+        self.check()
 
     def let_pass(self, seconds: Seconds) -> None:
         """Let ``seconds`` virtual seconds pass."""
@@ -277,8 +294,7 @@ class ClusterSimulation(Simulation):
 
         Raises ``BadArgument`` for a node that does not run.
         """
-        self._check_runs("kill", name)
-        self.history.add("kill", name)
+        self._record("kill", name)
         self._kill(name)
 
     def _kill(self, name: str) -> None:
@@ -308,6 +324,8 @@ class ClusterSimulation(Simulation):
         self._restart(name)
 
     def _restart(self, name: str) -> None:
+        if name in self.nodes:  # the test has restarted it before the end of a ``Crash``
+            return
         self.nodes[name] = self._node(name)
         rate = self.network.rates.get(name, 1.0)
         if rate != 1.0:
@@ -343,8 +361,7 @@ class ClusterSimulation(Simulation):
 
         Raises ``BadArgument`` for a node that does not run.
         """
-        self._check_runs("pause", name)
-        self.history.add("pause", name)
+        self._record("pause", name)
         self._pause(name)
 
     def _pause(self, name: str) -> None:
@@ -353,8 +370,7 @@ class ClusterSimulation(Simulation):
 
     def resume(self, name: str) -> None:
         """Undo ``pause``. Raises ``BadArgument`` for a node that does not run."""
-        self._check_runs("resume", name)
-        self.history.add("resume", name)
+        self._record("resume", name)
         self._resume(name)
 
     def _resume(self, name: str) -> None:
@@ -405,7 +421,7 @@ class ClusterSimulation(Simulation):
                 if name in self.nodes:
                     self._kill(name)
                     self._draw_witness(name)
-                    self.network.at(seconds, lambda: self._start_again(name))
+                    self.network.at(seconds, lambda: self._restart(name))
             case ClockSkew(name, rate):
                 self._skew(name, rate)
                 self._skewed[name] = mine = object()
@@ -419,10 +435,12 @@ class ClusterSimulation(Simulation):
         if self.nodes and self._witnesses.random() < 0.5:
             self.network.show_exit(killed, self._witnesses.choice(sorted(self.nodes)))
 
-    def _check_runs(self, what: str, name: str) -> None:
+    def _record(self, what: str, name: str) -> None:
+        """Add an operation to the history. Raises ``BadArgument`` unless its node runs."""
         check_nodes(f"{what}({shown(name)})", (name,), self.names)
         if name not in self.nodes:
             raise BadArgument(f"{what}({shown(name)}): it does not run")
+        self.history.add(what, name)
 
     def _end_skew(self, name: str, which: object) -> None:
         if self._skewed.get(name) is which:  # no later skew has begun
@@ -439,10 +457,6 @@ class ClusterSimulation(Simulation):
 
         pause(name)
         self.network.at(seconds, resume)
-
-    def _start_again(self, name: str) -> None:
-        if name not in self.nodes:
-            self._restart(name)
 
     def schedule(self, faults: Schedule) -> None:
         """Schedule a list of ``(seconds, fault)``, with the seconds counted as in ``elapsed``.

@@ -7,7 +7,6 @@ each as a whole, and an ``fsync`` of any file makes all entries before it durabl
 was written and renamed without ``fsync`` may be empty under its new name.
 """
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 
@@ -36,9 +35,6 @@ def _after(content: bytes, writes: list[tuple[bool, bytes]]) -> bytes:
     return content
 
 
-Change = Callable[[dict[str, _File]], object]
-
-
 class Disk:
     """The files of a node by name, in one incarnation of the node.
 
@@ -47,8 +43,7 @@ class Disk:
 
     def __init__(self) -> None:
         self._names: dict[str, _File] = {}
-        self._lasting: dict[str, _File] = {}
-        self._journal: list[Change] = []
+        self._journal: list[dict[str, _File]] = [{}]  # the durable names, and each later version
         self._gone = False
 
     def names(self) -> list[str]:
@@ -78,57 +73,42 @@ class Disk:
     def fsync_names(self) -> None:
         """Make all current names durable, as an fsync of the directory does."""
         self._check()
-        self._lasting = dict(self._names)
-        self._journal = []
+        self._journal = [dict(self._names)]
 
     def rename(self, source: str, target: str) -> None:
         """Rename a file, replacing any file of the new name. Raises ``FileNotFoundError``."""
         self._file(source)
-
-        def change(names: dict[str, _File]) -> None:
-            names[target] = names.pop(source)
-
-        self._do(change)
+        self._names[target] = self._names.pop(source)
+        self._journal.append(dict(self._names))
 
     def remove(self, name: str) -> None:
         """Remove a file. Raises ``FileNotFoundError``."""
         self._file(name)
-        self._do(lambda names: names.pop(name))
+        del self._names[name]
+        self._journal.append(dict(self._names))
 
     def crash(self, draw: Random) -> "Disk":
         """Return the disk of the node's next incarnation. This disk can no longer be used."""
         self._check()
         self._gone = True
         found = Disk()
-        names = dict(self._lasting)
-        for change in self._journal[: draw.randint(0, len(self._journal))]:
-            change(names)
+        names = self._journal[draw.randint(0, len(self._journal) - 1)]
         found._names = {name: _File(_left(file, draw)) for name, file in names.items()}
-        found._lasting = dict(found._names)
+        found.fsync_names()
         return found
-
-    def _do(self, change: Change) -> None:
-        change(self._names)
-        self._journal.append(change)
 
     def _file(self, name: str) -> _File:
         self._check()
-        file = self._names.get(name)
-        if file is None:
+        if name not in self._names:
             raise FileNotFoundError(f"no file {shown(name)} on this disk, which has {self.names()}")
-        return file
+        return self._names[name]
 
     def _made(self, name: str) -> _File:
         self._check()
-        file = self._names.get(name)
-        if file is None:
-            file = _File()
-
-            def change(names: dict[str, _File]) -> None:
-                names[name] = file
-
-            self._do(change)
-        return file
+        if name not in self._names:
+            self._names[name] = _File()
+            self._journal.append(dict(self._names))
+        return self._names[name]
 
     def _check(self) -> None:
         if self._gone:
@@ -137,15 +117,15 @@ class Disk:
             )
 
 
+@dataclass(eq=False)
 class DiskFolder:
     """A folder on a node's simulated disk, in which it keeps its leases (``state_dir``)."""
 
-    def __init__(self, disk: Disk, path: str) -> None:
-        self._disk = disk
-        self._path = path
+    disk: Disk
+    path: str
 
     def __str__(self) -> str:
-        return self._path
+        return self.path
 
     def take(self) -> bool:
         """Return True, because no other node uses this disk."""
@@ -156,22 +136,22 @@ class DiskFolder:
 
     def remove(self, name: str) -> None:
         if name in self.names():
-            self._disk.remove(f"{self._path}/{name}")
+            self.disk.remove(f"{self.path}/{name}")
 
     def names(self) -> list[str]:
-        start = f"{self._path}/"
-        return [name[len(start) :] for name in self._disk.names() if name.startswith(start)]
+        start = f"{self.path}/"
+        return [name[len(start) :] for name in self.disk.names() if name.startswith(start)]
 
     def read(self, name: str) -> bytes:
-        return self._disk.read(f"{self._path}/{name}")
+        return self.disk.read(f"{self.path}/{name}")
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file under a temporary name, sync it and rename it."""
-        path, draft = f"{self._path}/{name}", f"{self._path}/{name}.new"
-        self._disk.write(draft, data)
-        self._disk.fsync(draft)
-        self._disk.rename(draft, path)
-        self._disk.fsync_names()
+        path, draft = f"{self.path}/{name}", f"{self.path}/{name}.new"
+        self.disk.write(draft, data)
+        self.disk.fsync(draft)
+        self.disk.rename(draft, path)
+        self.disk.fsync_names()
 
 
 def _left(file: _File, draw: Random) -> bytes:

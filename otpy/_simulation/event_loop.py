@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from concurrent.futures import Executor
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, TypeVarTuple, cast
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 from weakref import WeakSet
 
 from otpy._runtime._current import TASK_PROCESS, THREAD, running_loop
@@ -37,12 +37,10 @@ if TYPE_CHECKING:
 
 LOG = logger("asyncio")
 SHOWN = ("message", "exception")  # keys of an error's context that the log shows by themselves
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 ExceptionHandler = Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]
 
 
-class NumberedFuture(asyncio.Future[T]):
+class NumberedFuture[T](asyncio.Future[T]):
     """A future whose hash is its number: the same one in every run."""
 
     def __init__(self, number: int, *, loop: "SimulatedLoop") -> None:
@@ -53,7 +51,7 @@ class NumberedFuture(asyncio.Future[T]):
         return self.number
 
 
-class NumberedTask(asyncio.Task[T]):
+class NumberedTask[T](asyncio.Task[T]):
     """A task whose hash is its number: a ``TaskGroup`` cancels in the same order in every run."""
 
     def __init__(self, number: int, coro: Coroutine[Any, Any, T], **options: Any) -> None:
@@ -115,7 +113,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
 
     # Callbacks.
 
-    def call_soon(
+    def call_soon[*Ts](
         self,
         callback: Callable[[*Ts], object],
         *args: *Ts,
@@ -123,12 +121,11 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     ) -> asyncio.Handle:
         """Run a callback soon. Callbacks of the same process run in the order of the calls."""
         self._check_open()
-        context = contextvars.copy_context() if context is None else context
         handle = asyncio.Handle(callback, args, self, context)
-        self._enqueue(handle, context.get(TASK_PROCESS))
+        self._enqueue(handle, handle.get_context().get(TASK_PROCESS))
         return handle
 
-    def call_soon_threadsafe(
+    def call_soon_threadsafe[*Ts](
         self,
         callback: Callable[[*Ts], object],
         *args: *Ts,
@@ -138,12 +135,11 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         if THREAD.sched is self.sched:
             return self.call_soon(callback, *args, context=context)
         self._check_open()
-        context = contextvars.copy_context() if context is None else context
         handle = asyncio.Handle(callback, args, self, context)
-        self.sched.post(None, lambda: self._enqueue(handle, context.get(TASK_PROCESS)))
+        self.sched.post(None, lambda: self._enqueue(handle, handle.get_context().get(TASK_PROCESS)))
         return handle
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],
@@ -152,7 +148,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     ) -> asyncio.TimerHandle:
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[*Ts], object],
@@ -164,9 +160,8 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         Callbacks of one process that are due at the same instant run in the order of the calls.
         """
         self._check_open()
-        context = contextvars.copy_context() if context is None else context
         timer = asyncio.TimerHandle(when, callback, args, self, context)
-        entry = (when, next(self._numbers), timer, context.get(TASK_PROCESS))
+        entry = (when, next(self._numbers), timer, timer.get_context().get(TASK_PROCESS))
         heapq.heappush(self._timers, entry)
         return timer
 
@@ -242,10 +237,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def create_future(self) -> asyncio.Future[Any]:
         return NumberedFuture(next(self._numbers), loop=self)
 
-    def create_task(
+    def create_task[T](
         self, coro: Coroutine[Any, Any, T], *, name: object = None, **options: Any
     ) -> asyncio.Task[T]:
-        """Return a new task of this loop. Its name is ``name``, or contains its number."""
         self._check_open()
         number = next(self._numbers)
         shown = f"Task-{number}" if name is None else str(name)
@@ -263,7 +257,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def get_task_factory(self) -> Any:
         return self._factory
 
-    def run_in_executor(
+    def run_in_executor[T, *Ts](
         self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         """Run ``func(*args)`` as a process of the node. Raises ``NotSimulated`` for an executor."""
@@ -303,7 +297,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return task.result()
 
     def is_running(self) -> bool:
-        """Return whether the caller runs in a callback of this loop."""
         return running_loop() is self
 
     def is_closed(self) -> bool:

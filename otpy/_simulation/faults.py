@@ -152,7 +152,7 @@ def draw_fault(draw: Random, nodes: Nodes, kind: type[Fault]) -> Fault:
 def check_fault(fault: Any, nodes: Nodes) -> None:
     """Raise ``BadArgument`` unless ``fault`` is a valid fault for these nodes."""
     if not isinstance(fault, Fault):
-        raise BadArgument(f"{shown(fault)} is not a fault; expected one of otpy._simulation.faults")
+        raise BadArgument(f"{shown(fault)} is not a fault; expected one of otpy.testing.faults")
     match fault:
         case Partition(left, right):
             concerned = (*checked_side(left), *checked_side(right))

@@ -13,6 +13,7 @@ import threading
 import weakref
 from collections.abc import Generator
 from contextlib import contextmanager
+from functools import cache
 from itertools import count
 from random import Random
 from types import FrameType
@@ -42,12 +43,8 @@ FILES = frozenset(
 REFUSED = FILES | {
     *("socket.__new__", "socket.getaddrinfo", "socket.gethostbyaddr", "socket.gethostbyname"),
     *("os.exec", "os.fork", "os.forkpty", "os.posix_spawn", "os.spawn", "os.system", "os.kill"),
-    *(
-        "signal.pthread_kill",
-        "subprocess.Popen",
-        "_thread.start_new_thread",
-        "_thread.start_joinable_thread",
-    ),
+    *("signal.pthread_kill", "subprocess.Popen"),
+    *("_thread.start_new_thread", "_thread.start_joinable_thread"),
 }
 # Modules that may use files, because they load code, read its source or write logs.
 EXCUSED = frozenset(
@@ -67,7 +64,6 @@ class Sandbox:
         self.random = Random(f"fence {seed}")  # another text would change the run of every seed
         self.refused: list[NotSimulated] = []
         self.dates = RealDates()
-        self.blocks = 0  # depth of nested ``up`` blocks
         self.threads: dict[Any, threading.Thread] = {}  # simulated ones
         self.thread_numbers = count(1)
         self.many_threads = 0  # number at which ended ones are next removed
@@ -95,37 +91,24 @@ class Sandbox:
     @contextmanager
     def up(self) -> Generator[None]:
         """Install the replacements while the block runs; blocks may be nested."""
-        if not self.blocks:
-            self._raise()
-        self.blocks += 1
+        from otpy._simulation import sandbox_stdlib
+
+        with _LOCK:
+            _add_audit_hook()
+            if not _UP:
+                sandbox_stdlib.replace()
+            _UP.append(self)
         try:
             yield
         finally:
-            self.blocks -= 1
-            if not self.blocks:
-                self._lower()
-
-    def _raise(self) -> None:
-        from otpy._simulation import sandbox_stdlib
-
-        with _LOCK:
-            _install()
-            _UP.append(self)
-            if len(_UP) == 1:
-                sandbox_stdlib.replace()
-
-    def _lower(self) -> None:
-        from otpy._simulation import sandbox_stdlib
-
-        with _LOCK:
-            _UP.remove(self)
-            if not _UP:
-                sandbox_stdlib.restore()
+            with _LOCK:
+                _UP.remove(self)
+                if not _UP:
+                    sandbox_stdlib.restore()
 
 
 _LOCK = threading.Lock()
-_UP: list[Sandbox] = []  # all simulations share the replaced names
-_HOOKED: list[bool] = []  # not empty once the audit hook is added, as it cannot be removed
+_UP: list[Sandbox] = []  # one for each open block, because all share the replaced names
 
 
 def here() -> Sandbox | None:
@@ -134,10 +117,9 @@ def here() -> Sandbox | None:
     return getattr(sched, "sandbox", None)
 
 
-def _install() -> None:
-    if not _HOOKED:
-        _HOOKED.append(True)
-        sys.addaudithook(_hook)
+@cache  # because a hook cannot be removed
+def _add_audit_hook() -> None:
+    sys.addaudithook(_hook)
 
 
 def _hook(event: str, args: tuple[Any, ...]) -> None:
@@ -185,8 +167,7 @@ def refuse(what: str) -> NoReturn:
         f"{what} needs the world outside{who}; a simulation has virtual time and its own "
         "network only: put it behind a process that the test replaces\n" + _stack()
     )
-    sandbox = here()
-    if sandbox is not None:
+    if (sandbox := here()) is not None:
         sandbox.refused.append(error)
     raise error
 

@@ -12,6 +12,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 from otpy._runtime.waiting import sleep_until
@@ -51,19 +52,14 @@ def _clock_gettime(sandbox: Sandbox, which: int) -> float:
     return sandbox.wall() if which == time.CLOCK_REALTIME else sandbox.now()
 
 
-def _in_nanoseconds(read_clock: Callable[..., float]) -> Callable[..., int]:
-    def nanoseconds(*args: Any) -> int:
-        return int(read_clock(*args) * 1e9)
-
-    return nanoseconds
+def _in_nanoseconds(read_clock: Callable[..., float], *args: Any) -> int:
+    return int(read_clock(*args) * 1e9)
 
 
 def _sleep(sandbox: Sandbox, seconds: float) -> None:
     if seconds < 0:
         raise ValueError("sleep length must be non-negative")
-    until = sandbox.now() + seconds
-    me = waiting_process("time.sleep")
-    sleep_until(me, sandbox.now, until)
+    sleep_until(waiting_process("time.sleep"), sandbox.now, sandbox.now() + seconds)
 
 
 def _clocks() -> Iterator[Replacement]:
@@ -72,7 +68,8 @@ def _clocks() -> Iterator[Replacement]:
     for name, read in readers.items():
         if hasattr(time, name):
             yield time, name, _instead(getattr(time, name), read)
-            yield time, f"{name}_ns", _instead(getattr(time, f"{name}_ns"), _in_nanoseconds(read))
+            read_ns = partial(_in_nanoseconds, read)
+            yield time, f"{name}_ns", _instead(getattr(time, f"{name}_ns"), read_ns)
     yield time, "sleep", _instead(time.sleep, _sleep)
     # These use the current time if they are given none.
     for name in ("ctime", "gmtime", "localtime"):
@@ -102,7 +99,7 @@ def _randomness() -> Iterator[Replacement]:
     inst = vars(random)["_inst"]
     for name, value in list(vars(random).items()):
         if getattr(value, "__self__", None) is inst:
-            yield random, name, _instead(value, _method(name))
+            yield random, name, _instead(value, partial(_call_random, name))
     seed = random.Random.seed
 
     def seeded(self: random.Random, a: Any = None, version: int = 2) -> None:
@@ -117,29 +114,21 @@ def _randomness() -> Iterator[Replacement]:
     yield random, "_urandom", urandom
     if hasattr(os, "getrandom"):
         yield os, "getrandom", _instead(os.getrandom, _random_bytes)
-    for name in ("uuid1", "uuid6", "uuid7"):  # the other versions call os.urandom
-        real = getattr(uuid, name, None)
-        if real is not None:
-            yield uuid, name, _instead(real, _identifier(int(name[-1])))
+    for version in (1, 6, 7):  # the other versions call os.urandom
+        name = f"uuid{version}"
+        yield uuid, name, _instead(getattr(uuid, name), partial(_identifier, version))
 
 
 def _random_bytes(sandbox: Sandbox, size: int, flags: int = 0) -> bytes:
     return sandbox.random.randbytes(size)
 
 
-def _method(name: str) -> Callable[..., Any]:
-    def method(sandbox: Sandbox, *args: Any, **options: Any) -> Any:
-        return getattr(sandbox.random, name)(*args, **options)
-
-    return method
+def _call_random(name: str, sandbox: Sandbox, /, *args: Any, **options: Any) -> Any:
+    return getattr(sandbox.random, name)(*args, **options)
 
 
-def _identifier(version: int) -> Callable[..., uuid.UUID]:
-    def made(sandbox: Sandbox, *_: Any, **__: Any) -> uuid.UUID:
-        bits = sandbox.random.getrandbits(128) & ~(0xF << 76) & ~(0x3 << 62)
-        return uuid.UUID(int=bits | (version << 76) | (0x2 << 62))
-
-    return made
+def _identifier(version: int, sandbox: Sandbox, /, *_: Any, **__: Any) -> uuid.UUID:
+    return uuid.UUID(int=sandbox.random.getrandbits(128), version=version)
 
 
 class _Kind(type):
@@ -200,8 +189,6 @@ def _dates() -> Iterator[Replacement]:
 
 
 def _locks() -> Iterator[Replacement]:
-    lock, rlock = threading.Lock, threading.RLock
-
     def made(real: Callable[[], Any], simulated: Callable[[], Any]) -> Callable[[], Any]:
         def make() -> Any:
             # otpy's own locks are never held by a process that waits.
@@ -210,18 +197,14 @@ def _locks() -> Iterator[Replacement]:
 
         return make
 
-    yield threading, "Lock", made(lock, SimulatedLock)
-    yield threading, "_allocate_lock", made(lock, SimulatedLock)
-    yield threading, "RLock", made(rlock, SimulatedRLock)
-    yield queue, "SimpleQueue", _simple_queue()
+    yield threading, "Lock", made(threading.Lock, SimulatedLock)
+    yield threading, "_allocate_lock", made(threading.Lock, SimulatedLock)
+    yield threading, "RLock", made(threading.RLock, SimulatedRLock)
+    yield queue, "SimpleQueue", _instead(queue.SimpleQueue, _queue_in_python)
 
 
-def _simple_queue() -> Callable[[], Any]:
-    def simulated(_: Sandbox) -> Any:
-        return vars(queue)["_PySimpleQueue"]()
-
-    real: Any = queue.SimpleQueue
-    return _instead(real, simulated)
+def _queue_in_python(_: Sandbox) -> Any:
+    return vars(queue)["_PySimpleQueue"]()
 
 
 REPLACED: list[Replacement] = [
@@ -241,7 +224,6 @@ def replace() -> None:
 
 
 def restore() -> None:
-    """Undo ``replace``."""
     while _BEFORE:
         owner, name, value = _BEFORE.pop()
         setattr(owner, name, value)

@@ -10,8 +10,9 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from types import FrameType
-from typing import Any, NoReturn
+from typing import Any
 
 from otpy._runtime._current import THREAD, current_or_none, running_loop
 from otpy._runtime.offload import start_offload
@@ -70,8 +71,7 @@ class SimulatedLock(_Lock):
 
     def __init__(self) -> None:
         self._lock = _allocate()
-        self._waiting: dict[int, Wake] = {}
-        self._number = 0
+        self._waiting: dict[object, Wake] = {}
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         """Acquire the lock, as a real one does, with ``timeout`` in virtual seconds."""
@@ -95,19 +95,14 @@ class SimulatedLock(_Lock):
         return True
 
     def _wait(self, me: Process, sandbox: Sandbox, until: float) -> None:
-        self._number += 1
-        number = self._number
-
-        def begin(done: Wake) -> None:
-            self._waiting[number] = done
-
+        ticket = object()
         try:
             with Interrupted(me):  # a destructor may want the lock in the midst of a call
-                start_offload(me, begin)
+                start_offload(me, partial(self._waiting.__setitem__, ticket))
                 while me.reply is None and sandbox.now() < until:
                     me.park(REPLY, None if until == FOREVER else until)
         finally:
-            self._waiting.pop(number, None)
+            self._waiting.pop(ticket, None)
 
     def release(self) -> None:
         self._lock.release()
@@ -133,7 +128,6 @@ class SimulatedRLock(_Lock):
         self._count = 0
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        """Acquire the lock, as a real one does, with ``timeout`` in virtual seconds."""
         if self._is_owned():
             self._count += 1
             return True
@@ -286,8 +280,7 @@ class _Local:
         return self._real if here() is None or is_own(caller) else _threading_local.local
 
     def __call__(self, *args: Any, **options: Any) -> Any:
-        kind = self._kind(sys._getframe(1))
-        return kind(*args, **options)
+        return self._kind(sys._getframe(1))(*args, **options)
 
     def __mro_entries__(self, bases: tuple[Any, ...]) -> tuple[Any, ...]:
         return (self._kind(sys._getframe(1)),)
@@ -305,10 +298,6 @@ class _Local:
         return other | self._real
 
 
-def _no_clock(_: int) -> NoReturn:
-    refuse("time.pthread_getcpuclockid")
-
-
 def threads() -> Iterator[tuple[Any, str, Any]]:
     """Yield the names to replace, each as (owner, name, new value)."""
     current = _asked(_current_thread, _thread)
@@ -322,7 +311,8 @@ def threads() -> Iterator[tuple[Any, str, Any]]:
     if real is not None:  # an id that is not a real thread's crashes the program
 
         def clock(ident: int) -> int:
-            found: int = real(ident) if here() is None else _no_clock(ident)
-            return found
+            if here() is not None:
+                refuse("time.pthread_getcpuclockid")
+            return int(real(ident))
 
         yield time, "pthread_getcpuclockid", clock

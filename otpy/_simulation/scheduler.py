@@ -42,9 +42,7 @@ class VirtualClock:
     def wall(self) -> float:
         return self.time + self.jumped
 
-    def boottime(self) -> float:
-        """Return the time in seconds. A simulated machine is never suspended."""
-        return self.time
+    boottime = now  # a simulated machine is never suspended
 
 
 class NodeClock:
@@ -94,7 +92,6 @@ class _Skewed:
         return [(self._clock.instant(heap[0][0]),)] if heap else []
 
     def fire(self, now: float) -> None:
-        """Fire the timers that are due by the node's clock."""
         self._source.fire(self._clock.now())
 
 
@@ -114,7 +111,6 @@ class RandomQueue(deque[GreenProcess]):
             held.append(proc)
 
     def pause(self, node: Node) -> None:
-        """Hold the processes of a node until ``resume``."""
         self.paused[node] = [proc for proc in self if proc.node is node]
         others = [proc for proc in self if proc.node is not node]
         self.clear()
@@ -129,9 +125,9 @@ class RandomQueue(deque[GreenProcess]):
         return super().popleft()
 
 
-def instant_of(proc: GreenProcess, deadline: float) -> float:
-    """Return the simulation's time at which the clock of a process shows ``deadline``."""
-    clock = proc.node.clock
+def instant_of(node: Node, deadline: float) -> float:
+    """Return the simulation's time at which the clock of a node shows ``deadline``."""
+    clock = node.clock
     return clock.instant(deadline) if isinstance(clock, NodeClock) and clock.skewed else deadline
 
 
@@ -200,7 +196,6 @@ class SimulatedScheduler(Scheduler):
             self.sources.extend(self._sources[node])
 
     def skew(self, node: Node, rate: float) -> None:
-        """Run a node's clock at ``rate`` times the normal speed from now on."""
         clock = node.clock
         assert isinstance(clock, NodeClock)
         runs = node not in self.drawn.paused
@@ -221,13 +216,13 @@ class SimulatedScheduler(Scheduler):
     def arm(self, proc: GreenProcess, deadline: float) -> None:
         self.sequence += 1
         proc.armed = deadline
-        heapq.heappush(self.heap, (instant_of(proc, deadline), self.sequence, proc))
+        heapq.heappush(self.heap, (instant_of(proc.node, deadline), self.sequence, proc))
 
     def _expire(self, now: float) -> None:
         heap = self.heap
         while heap and heap[0][0] <= now:
             when, _, proc = heapq.heappop(heap)
-            if when == instant_of(proc, proc.armed):
+            if when == instant_of(proc.node, proc.armed):
                 self._check_deadline(proc, proc.node.clock.now())
 
     def idle(self) -> bool:
@@ -255,9 +250,7 @@ class SimulatedScheduler(Scheduler):
         """Return when a timer is due, or before that a check of a callback that has not ended."""
         due = self.next_due()
         for node in self._sources:
-            clock, check = node.clock, node.stalls.heap[0][0]
-            if isinstance(clock, NodeClock) and clock.skewed:
-                check = clock.instant(check)
+            check = instant_of(node, node.stalls.heap[0][0])
             is_next = (due is None or check < due) and node not in self.drawn.paused
             if is_next and node.stalls.has_work():
                 due = check

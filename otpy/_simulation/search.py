@@ -143,24 +143,16 @@ class _Search:
     options: dict[str, Any]
 
     def schedule(self, seed: int) -> Drawn:
-        """Return the faults for a seed."""
         if not isinstance(self.faults, int):
             return [(in_seconds(instant), fault) for instant, fault in self.faults]
         # Seeded with a string, so that the draws differ from those of the simulation itself.
         draw = Random(f"faults {seed}")
         return draw_schedule(draw, self.nodes, self.faults, self.window, self.kinds)
 
-    def run(self, seed: int, faults: Schedule) -> BaseException | None:
-        """Run the test once, and return what it raised."""
-        return self._run(seed, faults, False)[0]
-
-    def recorded(self, seed: int, faults: Schedule) -> tuple[BaseException | None, str]:
-        """Run the test with recording, and return what it raised and the timeline."""
-        return self._run(seed, faults, True)
-
-    def _run(self, seed: int, faults: Schedule, record: bool) -> tuple[BaseException | None, str]:
+    def run(self, seed: int, faults: Schedule, picture: Path | None = None) -> BaseException | None:
+        """Run the test once, and return what it raised. Its timeline is written to ``picture``."""
         sim = ClusterSimulation(
-            seed, self.nodes, start=self.start, recording=record, **self.options
+            seed, self.nodes, start=self.start, recording=picture is not None, **self.options
         )
         raised: BaseException | None = None
         try:
@@ -172,15 +164,15 @@ class _Search:
                 raise sim.sched.sandbox.refused[0]
         except _failures() as error:  # the test's own, which ``simulate`` reports
             raised = error
-            if record:
+            if picture is not None:
                 sim.history.record_views(sim.nodes)  # it has not run at this instant yet
             sim.note(f"{type(error).__name__} {text_of(error)}".partition("\n")[0][:100])
-        picture = ""
-        if record:
+        if picture is not None:
             title = f"{_name(self.test)}, seed {seed}"
-            picture = timeline(sim.history.events, title, sim.began, sim.sched.clock.time)
+            chart = timeline(sim.history.events, title, sim.began, sim.sched.clock.time)
+            picture.write_text(chart, "utf-8")
         sim.close()
-        return raised, picture
+        return raised
 
 
 def _failures() -> tuple[type[BaseException], ...]:
@@ -232,17 +224,13 @@ def simulate(
     Raises ``BadArgument``, for example if ``test`` is a coroutine function. The test drives the
     simulation from outside, so run code that awaits through ``sim.call(node, fn)``.
     """
-    lease_time = in_seconds(lease_time)
     _check(test, seeds, nodes, faults, kinds, window)
     if inspect.iscoroutinefunction(start):
         raise BadArgument(f"start={shown(start)} is a coroutine function; expected a function")
-    options = {
-        "prevent_overlapping_partitions": prevent_overlapping_partitions,
-        "lease_time": lease_time,
-        "state_dir": state_dir,
-        **more,
-    }
-    search = _Search(test, tuple(nodes), faults, tuple(kinds), window, start, options)
+    more["prevent_overlapping_partitions"] = prevent_overlapping_partitions
+    more["lease_time"] = in_seconds(lease_time)
+    more["state_dir"] = state_dir
+    search = _Search(test, tuple(nodes), faults, tuple(kinds), window, start, more)
     number = 0
     for seed in _chosen(seeds):
         schedule = search.schedule(seed)
@@ -267,7 +255,7 @@ def _check(test: Any, seeds: Any, nodes: Any, faults: Any, kinds: Any, window: A
         raise BadArgument(f"simulate({shown(test)}): expected a function, and none of coroutines")
     for kind in kinds:
         if kind not in get_args(Fault):
-            raise BadArgument(f"kinds=[{shown(kind)}]; expected kinds of otpy._simulation.faults")
+            raise BadArgument(f"kinds=[{shown(kind)}]; expected kinds of otpy.testing.faults")
     if not (is_whole(seeds, 1) or (isinstance(seeds, Iterable) and not isinstance(seeds, str))):
         raise BadArgument(f"seeds={shown(seeds)}; expected how many, from 1 on, or the seeds")
     if isinstance(nodes, str) or not nodes:
@@ -287,17 +275,13 @@ def _check(test: Any, seeds: Any, nodes: Any, faults: Any, kinds: Any, window: A
 
 
 def _chosen(seeds: int | Iterable[int]) -> Iterable[int]:
-    one = os.environ.get(SEED)
-    if one is not None:
-        return [_whole(SEED, one, 0)]
-    return (
-        range(seeds * _whole(TIMES, os.environ.get(TIMES, "1"), 1))
-        if isinstance(seeds, int)
-        else seeds
-    )
+    if SEED in os.environ:
+        return [_whole_variable(SEED, 0)]
+    return range(seeds * _whole_variable(TIMES, 1)) if isinstance(seeds, int) else seeds
 
 
-def _whole(name: str, text: str, least: int) -> int:
+def _whole_variable(name: str, least: int) -> int:
+    text = os.environ.get(name, str(least))
     if not text.isdecimal() or int(text) < least:
         raise BadArgument(f"{name}={text!r}; expected a whole number from {least} on")
     return int(text)
@@ -318,7 +302,11 @@ def _failed(search: _Search, seed: int, schedule: Drawn, error: BaseException) -
         few = schedule
     else:
         few = smallest(schedule, fails)
-    picture = _write(search, seed, search.recorded(seed, few)[1])
+    directory = Path(os.environ.get(PICTURES) or tempfile.gettempdir())
+    directory.mkdir(parents=True, exist_ok=True)
+    name = re.sub(r"\W+", "-", _name(search.test)).strip("-")
+    picture = directory / f"otpy-{name}-{seed}.md"
+    search.run(seed, few, picture)
     lines.append(f"{len(few)} of {len(schedule)} faults are needed, instants in seconds:")
     lines += [f"    ({instant}, {shown(fault)})," for instant, fault in few]
     lines.append(f"replay: {_replay(search, seed)}")
@@ -338,22 +326,10 @@ def _name(test: Test) -> str:
 
 
 def _replay(search: _Search, seed: int) -> str:
-    """Return the command that replays a seed.
-
-    It includes the hash seed, because user code may iterate over sets.
-    """
+    """Return the command that replays a seed, with the hash seed that orders the user's sets."""
     hashes = os.environ.get(HASHES)
     before = f"{HASHES}={hashes} " if hashes not in (None, "random") else ""
     running = os.environ.get("PYTEST_CURRENT_TEST")
     if running is None:
         return f"{before}simulate({_name(search.test)}, seeds=[{seed}], ...)"
     return f"{before}{SEED}={seed} pytest {quote(running.rpartition(' ')[0])}"
-
-
-def _write(search: _Search, seed: int, text: str) -> Path:
-    directory = Path(os.environ.get(PICTURES) or tempfile.gettempdir())
-    directory.mkdir(parents=True, exist_ok=True)
-    name = re.sub(r"\W+", "-", _name(search.test)).strip("-")
-    file = directory / f"otpy-{name}-{seed}.md"
-    file.write_text(text, "utf-8")
-    return file

@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, assert_never
+from functools import partial
+from typing import Any
 
 from otpy._runtime.node import Node
-from otpy._simulation.faults import Break, Busy, ClockSkew, Crash, Fault, OneWay, Partition, Pause
+from otpy._simulation.faults import Busy, ClockSkew, Crash, Pause
 from otpy._simulation.scheduler import VirtualClock
 from otpy.global_ import _GlobalNames
 
@@ -14,6 +15,7 @@ Bar = tuple[str, str, float, float, str]  # section, text, from, to (seconds), m
 Undone = tuple[str, str]  # what ends, and on which node
 SEEN = ("up", "down", "session", "session_end", "holder")
 HELD = {"partition": "cut", "pause": "pause", "kill": "crash", "skew": "skew"}  # begun by the test
+FAULTS = {Pause: "pause", Busy: "pause", Crash: "crash", ClockSkew: "skew"}  # the others are cuts
 UNDOES = {"heal": "cut", "resume": "pause", "down": "pause", "up": "crash", "skew": "skew"}
 
 # The events of a simulated cluster, in order, and which leader each node saw.
@@ -62,20 +64,16 @@ class History:
         self.events: list[Event] = []
 
     def add(self, kind: str, node: str, what: Any = None, detail: Any = None) -> None:
-        """Record an event that happens now."""
         self.events.append(Event(self._clock.time, kind, node, what, detail))
 
     def watch(self, node: Node) -> None:
         """Record the start of a node, and its sessions from now on."""
         name = node.name
         self.add("up", name)
-        node.events.attach(
-            "history", "node_up", lambda _, data: self.add("session", name, data["node"])
-        )
-        node.events.attach(
-            "history",
-            "node_down",
-            lambda _, data: self.add("session_end", name, data["node"], data["reason"]),
+        attach = partial(node.events.attach, "history")
+        attach("node_up", lambda _, data: self.add("session", name, data["node"]))
+        attach(
+            "node_down", lambda _, data: self.add("session_end", name, data["node"], data["reason"])
         )
 
     def record_views(self, nodes: Mapping[str, Node]) -> None:
@@ -134,7 +132,8 @@ def _bars(events: Sequence[Event], ended: float) -> Iterator[Bar]:
             if before is not None:
                 yield section, before[0], before[1], now, ""
             if kind == "down":
-                yield from _closed(open_, event.node, now)
+                for key in [key for key in open_ if key[1] == event.node]:  # all that it saw
+                    yield key[0], *open_.pop(key), now, ""
             if kind in ("up", "session") or (kind == "holder" and event.detail is not None):
                 open_[section, event.node, str(event.what)] = (text, now)
     for (section, *_), (text, start) in open_.items():
@@ -165,7 +164,8 @@ def _begun(event: Event, ended: float) -> tuple[Undone, str, float, float] | Non
     """Return the fault that an event begins: the key that undoes it, its text, start and end."""
     now = event.instant
     if event.kind == "fault":
-        return _undone(event.what), str(event.what), now, now + event.detail
+        key = (FAULTS.get(type(event.what), "cut"), getattr(event.what, "node", ""))
+        return key, str(event.what), now, now + event.detail
     if event.kind not in HELD or (event.kind, event.what) == ("skew", 1.0):
         return None
     undone = (HELD[event.kind], event.node)
@@ -176,38 +176,13 @@ def _begun(event: Event, ended: float) -> tuple[Undone, str, float, float] | Non
     return undone, f"{event.kind} {summary}", now, ended
 
 
-def _undone(fault: Fault) -> Undone:
-    """Return the key by which a fault is undone before its time: what ends, and on which node."""
-    match fault:
-        case Partition() | OneWay() | Break():
-            return ("cut", "")
-        case Pause(node) | Busy(node):
-            return ("pause", node)
-        case Crash(node):
-            return ("crash", node)
-        case ClockSkew(node):
-            return ("skew", node)
-        case _:
-            assert_never(fault)
-
-
-def _closed(open_: Open, node: str, now: float) -> Iterator[Bar]:
-    """End the bars of all that a node saw, because the node has ended."""
-    for key in [key for key in open_ if key[1] == node]:
-        text, start = open_.pop(key)
-        yield key[0], text, start, now, ""
-
-
 def _row(event: Event) -> tuple[str, str]:
     if event.kind in ("up", "down"):
         return "nodes", event.node
     if event.kind in ("session", "session_end"):
         return "sessions", f"{event.node} sees {event.what}"
-    return f"holder of {event.what}", f"{event.node} sees {_short(event.detail)}"
-
-
-def _short(pid: Any) -> str:
-    return f"{pid.node} {pid.number}" if pid is not None else "nobody"
+    holder = "nobody" if event.detail is None else f"{event.detail.node} {event.detail.number}"
+    return f"holder of {event.what}", f"{event.node} sees {holder}"
 
 
 def _plain(text: str) -> str:
