@@ -1,9 +1,7 @@
 """``aio.Cron``."""
 
 from otpy import cron
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("Cron")
+from otpy.aio import _wrap
 
 
 class Cron:
@@ -11,3 +9,6 @@ class Cron:
 
     start_link = _wrap.on_node(cron.Cron.start_link, links=True)
     """Start the process under its local name. Raises ``BadArgument`` for a bad crontab."""
+
+
+_wrap.export(globals())

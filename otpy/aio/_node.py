@@ -1,10 +1,7 @@
 """``aio.Node``, whose functions take the node: ``await aio.Node.stop(node)``."""
 
 from otpy._runtime import node
-from otpy.aio import _functions
-from otpy.aio._wrappers import Wrappers
-
-_wrap = Wrappers("Node")
+from otpy.aio import _functions, _wrap
 
 
 class NodeFunctions:
@@ -17,3 +14,6 @@ class NodeFunctions:
 
 
 Node = NodeFunctions  # under another name, so that tools do not take it for ``otpy.Node``
+
+__all__ = ["Node"]
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """``aio.Presence``."""
 
 from otpy import presence
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("Presence")
+from otpy.aio import _wrap
 
 
 class Presence:
@@ -11,3 +9,6 @@ class Presence:
 
     start_link = _wrap.on_node(presence.Presence.start_link, links=True)
     """Start this node's part of the tracker, linked to the caller; return a supervisor's pid."""
+
+
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """``aio.PubSub``."""
 
 from otpy import pubsub
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("PubSub")
+from otpy.aio import _wrap
 
 
 class PubSub:
@@ -11,3 +9,6 @@ class PubSub:
 
     start_link = _wrap.on_node(pubsub.PubSub.start_link, links=True)
     """Start this node's part of a pubsub, linked to the caller; return a supervisor's pid."""
+
+
+_wrap.export(globals())

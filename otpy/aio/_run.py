@@ -1,16 +1,8 @@
-"""Run synchronous functions of otpy in coroutines, each as the process of its task.
-
-Each function that waits has only a synchronous implementation. ``awaited(gen_server.stop)`` makes a
-coroutine function of it: ``run_sync`` runs it in the task, which awaits whenever the function
-waits. A task without a process gets one for the length of the call.
-"""
+"""The process of an asyncio task. A task without one gets one for the length of a call."""
 
 import asyncio
-import inspect
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
-from functools import partial, wraps
-from typing import Any
 
 from otpy._runtime._current import TASK_PROCESS, check_thread, current_in_task, running_loop
 from otpy._runtime._default import check_node, surrounding_node
@@ -22,15 +14,12 @@ from otpy._runtime.tasks import (
     TaskProcess,
     become_process,
     reason_after,
-    required_loop,
     run_sync,
     task_process,
 )
 from otpy.terms._advice import NO_ASYNCIO
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
-
-# The process of a task.
 
 
 def own_process() -> TaskProcess | None:
@@ -150,59 +139,6 @@ def receiver() -> TaskProcess:
         f"receive: this task {what}; make it a process of its own with "
         "async with aio.attached(), and let it send its self_pid()"
     )
-
-
-# Synchronous functions as coroutine functions.
-
-
-def awaited(fn: Callable[..., Any], *, links: bool = False, takes_node: bool = False) -> Any:
-    """Make a coroutine function of ``fn``, which runs as the task's process.
-
-    With ``links`` the task stays a process until it ends, because a link, a monitor, a lock or a
-    result belongs to that process. ``takes_node`` adds the keyword ``node``, for the node of that
-    process; if ``fn`` has its own parameter ``node``, that is renamed to ``name``.
-    """
-    signature = inspect.signature(fn)
-    renamed = takes_node and "node" in signature.parameters
-
-    @wraps(fn)
-    async def awaitable(*args: Any, **kwargs: Any) -> Any:
-        node = kwargs.pop("node", None) if takes_node else None
-        if renamed and "name" in kwargs:
-            kwargs["node"] = kwargs.pop("name")
-        if links:
-            persistent_process(node)
-        elif node is not None or own_process() is None:
-            async with process(node):
-                return await run_sync(fn, *args, **kwargs)
-        return await run_sync(fn, *args, **kwargs)
-
-    if takes_node:
-        awaitable.__signature__ = _with_node(signature)  # type: ignore[attr-defined]
-    return awaitable
-
-
-def _with_node(signature: inspect.Signature) -> inspect.Signature:
-    """Add the keyword ``node`` to a signature; a parameter of that name is called ``name``."""
-    parameters = [
-        parameter.replace(name="name") if parameter.name == "node" else parameter
-        for parameter in signature.parameters.values()
-    ]
-    node = inspect.Parameter("node", inspect.Parameter.KEYWORD_ONLY, default=None)
-    return signature.replace(parameters=sorted([*parameters, node], key=lambda one: one.kind))
-
-
-def on_thread[**P, R](fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
-    """Make a coroutine function of ``fn``, which runs on a thread without a process.
-
-    It is for functions that start or stop a node, because processes need a node that runs.
-    """
-
-    @wraps(fn)
-    async def awaitable(*args: P.args, **kwargs: P.kwargs) -> R:
-        return await required_loop().run_in_executor(None, partial(fn, *args, **kwargs))
-
-    return awaitable
 
 
 async def blocking[**P, R](fn: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:

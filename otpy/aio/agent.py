@@ -2,9 +2,7 @@
 
 from otpy import agent as _sync
 from otpy.agent import cast
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("agent")
+from otpy.aio import _wrap
 
 get = _wrap.awaited(_sync.get)
 """Return ``fn(state, *args)``."""
@@ -25,4 +23,4 @@ update = _wrap.awaited(_sync.update)
 """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
 
 __all__ = ["cast", "get", "get_and_update", "start", "start_link", "stop", "update"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

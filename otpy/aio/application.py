@@ -1,9 +1,7 @@
 """The functions of ``otpy.application`` that wait, for coroutines."""
 
 from otpy import application as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("application")
+from otpy.aio import _wrap
 
 ensure_all_started = _wrap.awaited(_sync.ensure_all_started)
 """Start applications, each after those it needs; return the names that this call started."""
@@ -17,4 +15,4 @@ start = _wrap.awaited(_sync.start)
 stop = _wrap.awaited(_sync.stop)
 """Stop an application; return when it has ended. ``Application.stop/1``."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

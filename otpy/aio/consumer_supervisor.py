@@ -1,9 +1,7 @@
 """The functions of ``otpy.consumer_supervisor`` that wait, for coroutines."""
 
 from otpy import consumer_supervisor as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("consumer_supervisor")
+from otpy.aio import _wrap
 
 count_children = _wrap.awaited(_sync.count_children)
 """Return the numbers of children, live children, supervisors and workers."""
@@ -23,4 +21,4 @@ terminate_child = _wrap.awaited(_sync.terminate_child)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child, the newest first; every id is "undefined"."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

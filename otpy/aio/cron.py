@@ -1,9 +1,7 @@
 """The functions of ``otpy.cron`` that wait, for coroutines."""
 
 from otpy import cron as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("cron")
+from otpy.aio import _wrap
 
 add = _wrap.awaited(_sync.add)
 """Store an entry in the ledger. Nodes that have declared its job run it from then on."""
@@ -50,4 +48,4 @@ run_now = _wrap.awaited(_sync.run_now)
 runs = _wrap.awaited(_sync.runs)
 """Return the records of up to ``most`` slots, the latest first."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.erpc`` that wait, for coroutines."""
 
 from otpy import erpc as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("erpc")
+from otpy.aio import _wrap
 
 call = _wrap.calling_node(_sync.call)
 """Run ``fn(*args)`` on a node and return its value: ``erpc:call/2-5``."""
@@ -17,4 +15,4 @@ receive_response = _wrap.awaited(_sync.receive_response)
 wait_response = _wrap.awaited(_sync.wait_response)
 """Wait as ``receive_response``; after the timeout the caller can wait again."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.ets`` that wait, for coroutines."""
 
 from otpy import ets as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("ets.Table")
+from otpy.aio import _wrap
 
 
 class Table:
@@ -13,4 +11,4 @@ class Table:
     """Start a process that owns a public table, linked to the caller; return its pid."""
 
 
-_wrappers.export(globals())
+_wrap.export(globals())

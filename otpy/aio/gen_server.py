@@ -1,11 +1,9 @@
 """The functions of ``otpy.gen_server`` that wait, for coroutines."""
 
 from otpy import gen_server as _sync
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.aio._functions import call, enter_loop, multi_call
 from otpy.gen_server import cast
-
-_wrap = _wrappers.Wrappers("gen_server")
 
 receive_response = _wrap.awaited(_sync.receive_response)
 """Wait for an answer."""
@@ -37,4 +35,4 @@ __all__ = [
     "stop",
     "wait_response",
 ]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

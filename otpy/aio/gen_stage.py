@@ -1,10 +1,8 @@
 """The functions of ``otpy.gen_stage`` that wait, for coroutines."""
 
 from otpy import gen_stage as _sync
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.aio._functions import call
-
-_wrap = _wrappers.Wrappers("gen_stage")
 
 demand = _wrap.awaited(_sync.demand)
 """Pause or resume a producer, or return its current mode."""
@@ -25,4 +23,4 @@ sync_subscribe = _wrap.awaited(_sync.sync_subscribe)
 """Subscribe the consumer ``stage`` to the producer ``to``, and return the subscription."""
 
 __all__ = ["call", "demand", "from_enumerable", "start", "start_link", "stop", "sync_subscribe"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

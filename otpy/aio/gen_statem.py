@@ -1,12 +1,10 @@
 """The functions of ``otpy.gen_statem`` that wait, for coroutines."""
 
 from otpy import gen_statem as _sync
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.aio._functions import call_statem as call
 from otpy.aio._functions import enter_statem_loop as enter_loop
 from otpy.gen_statem import cast, reply
-
-_wrap = _wrappers.Wrappers("gen_statem")
 
 receive_response = _wrap.awaited(_sync.receive_response)
 """Wait for an answer."""
@@ -38,4 +36,4 @@ __all__ = [
     "stop",
     "wait_response",
 ]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

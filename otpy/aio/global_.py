@@ -1,9 +1,7 @@
 """The functions of ``otpy.global_`` that wait, for coroutines."""
 
 from otpy import global_ as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("global_")
+from otpy.aio import _wrap
 
 add_member = _wrap.awaited(_sync.add_member)
 """Add a node to the quorum of a name, so that the node counts towards the majority."""
@@ -41,4 +39,4 @@ trans = _wrap.awaited(_sync.trans, links=True)
 unregister_name = _wrap.awaited(_sync.unregister_name)
 """Release a name; an unknown name is ignored."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

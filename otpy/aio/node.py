@@ -1,9 +1,7 @@
 """The functions of ``otpy.node`` that wait, for coroutines."""
 
 from otpy import node as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("node")
+from otpy.aio import _wrap
 
 connect = _wrap.on_node(_sync.connect)
 """Connect to a node; return whether it is connected now."""
@@ -32,4 +30,4 @@ stop = _wrap.awaited(_sync.stop)
 view = _wrap.on_node(_sync.view)
 """Ask every connected node which nodes it sees; wait ``timeout`` seconds at most."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

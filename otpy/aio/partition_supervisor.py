@@ -1,9 +1,7 @@
 """The functions of ``otpy.partition_supervisor`` that wait, for coroutines."""
 
 from otpy import partition_supervisor as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("partition_supervisor")
+from otpy.aio import _wrap
 
 count_children = _wrap.awaited(_sync.count_children)
 """Return the numbers of partitions, live partitions, supervisors and workers."""
@@ -20,4 +18,4 @@ stop = _wrap.awaited(_sync.stop)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each partition, the last one first; the ids are the partitions' numbers."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.peer`` that wait, for coroutines."""
 
 from otpy import peer as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("peer")
+from otpy.aio import _wrap
 
 call = _wrap.on_node(_sync.call)
 """Run ``fn(*args)`` in a new process of the peer and return its result: ``peer:call``."""
@@ -20,4 +18,4 @@ start_link = _wrap.on_node(_sync.start_link, links=True)
 stop = _wrap.awaited(_sync.stop)
 """Stop the peer's node gracefully, and return when its OS process has ended."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.pg`` that wait, for coroutines."""
 
 from otpy import pg as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("pg")
+from otpy.aio import _wrap
 
 join = _wrap.awaited(_sync.join)
 """Add a process of this node, or a list of such processes, to a group: ``pg:join/2,3``."""
@@ -17,4 +15,4 @@ start = _wrap.awaited(_sync.start)
 start_link = _wrap.awaited(_sync.start_link, links=True)
 """Start a scope on this node, linked to the caller."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.pool`` that wait, for coroutines."""
 
 from otpy import pool as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("pool")
+from otpy.aio import _wrap
 
 start_link = _wrap.on_node(_sync.start_link, links=True)
 """Start a pool of servers, linked to the caller; return when each has run ``init(arg)``."""
@@ -14,4 +12,4 @@ status = _wrap.awaited(_sync.status)
 stop = _wrap.awaited(_sync.stop)
 """Stop a pool once its workers have handled the waiting casts. Calls that still wait fail."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,11 +1,9 @@
 """The functions of ``otpy.process`` that wait, for coroutines."""
 
 from otpy import process as _sync
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.aio._functions import receive
 from otpy.aio._run import blocking
-
-_wrap = _wrappers.Wrappers("process")
 
 await_coroutine = _wrap.awaited(_sync.await_coroutine)
 """Run a coroutine on the node's asyncio loop while the current process waits."""
@@ -14,4 +12,4 @@ sleep = _wrap.awaited(_sync.sleep)
 """Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox."""
 
 __all__ = ["await_coroutine", "blocking", "receive", "sleep"]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.ra`` that wait, for coroutines."""
 
 from otpy import ra as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("ra")
+from otpy.aio import _wrap
 
 accept_replay = _wrap.awaited(_sync.accept_replay)
 """Let a cluster go on with the state that its present code builds from the old commands."""
@@ -83,4 +81,4 @@ transfer_leadership = _wrap.awaited(_sync.transfer_leadership)
 trigger_election = _wrap.awaited(_sync.trigger_election)
 """Make a member stand for election now. Raises ``NotDone`` if it does not run."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.registry`` that wait, for coroutines."""
 
 from otpy import registry as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("registry")
+from otpy.aio import _wrap
 
 dispatch = _wrap.offloaded(_sync.dispatch)
 """Call ``fn([(pid, value), ...])`` in the caller for each partition that has ``key``."""
@@ -11,4 +9,4 @@ dispatch = _wrap.offloaded(_sync.dispatch)
 start_link = _wrap.on_node(_sync.start_link, links=True)
 """Start a registry linked to the caller; return its supervisor's pid."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.rpc`` that wait, for coroutines."""
 
 from otpy import rpc as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("rpc")
+from otpy.aio import _wrap
 
 block_call = _wrap.calling_node(_sync.block_call)
 """Run ``fn(*args)`` on a node, one ``block_call`` at a time."""
@@ -20,4 +18,4 @@ nb_yield = _wrap.awaited(_sync.nb_yield)
 yield_ = _wrap.awaited(_sync.yield_)
 """Wait for the value, or a ``BadRpc``, of an ``async_call``."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.supervisor`` that wait, for coroutines."""
 
 from otpy import supervisor as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("supervisor")
+from otpy.aio import _wrap
 
 count_children = _wrap.awaited(_sync.count_children)
 """Return the numbers of child specs, live children, supervisors and workers."""
@@ -35,4 +33,4 @@ terminate_child = _wrap.awaited(_sync.terminate_child)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child, the newest first."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

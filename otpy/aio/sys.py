@@ -1,9 +1,7 @@
 """The functions of ``otpy.sys`` that wait, for coroutines."""
 
 from otpy import sys as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("sys")
+from otpy.aio import _wrap
 
 change_code = _wrap.awaited(_sync.change_code)
 """Let a class take over the state of a suspended server, through its ``code_change``."""
@@ -47,4 +45,4 @@ terminate = _wrap.awaited(_sync.terminate)
 trace = _wrap.awaited(_sync.trace)
 """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -1,12 +1,10 @@
 """The functions of ``otpy.task`` that wait, for coroutines."""
 
 from otpy import task as _sync
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.aio._functions import async_, completed
 from otpy.aio._stream import async_stream
 from otpy.task import ignore
-
-_wrap = _wrappers.Wrappers("task")
 
 await_ = _wrap.awaited(_sync.await_)
 """Wait for the result of a task and return it; only once for each task."""
@@ -34,4 +32,4 @@ __all__ = [
     "yield_",
     "yield_many",
 ]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.task_supervisor`` that wait, for coroutines."""
 
 from otpy import task_supervisor as _sync
-from otpy.aio import _wrappers
-
-_wrap = _wrappers.Wrappers("task_supervisor")
+from otpy.aio import _wrap
 
 async_ = _wrap.awaited(_sync.async_, links=True)
 """Start a task as ``task.async_`` does, but as a temporary child of ``supervisor``."""
@@ -32,4 +30,4 @@ stop = _wrap.awaited(_sync.stop)
 terminate_child = _wrap.awaited(_sync.terminate_child)
 """Stop a task. Raises ``ChildError("not_found")``. ``Task.Supervisor.terminate_child``."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

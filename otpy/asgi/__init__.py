@@ -56,7 +56,7 @@ from otpy._runtime.tasks import run_sync
 from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
-from otpy.aio import _run, receive, supervisor
+from otpy.aio import _run, _wrap, receive, supervisor
 from otpy.asgi._layers import InnerLayer, is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
@@ -244,7 +244,7 @@ async def _started(starter: Starter) -> Node:
 
 
 # The stop runs on another thread, because async processes can end only while the event loop runs.
-_stop_node = _run.on_thread(WebHost.stop_node)
+_stop_node = _wrap.on_thread(WebHost.stop_node)
 
 
 def _node_here() -> Node | None:

@@ -132,7 +132,7 @@ def _no_node() -> NoReturn:
 
 def _is_public_in_aio(name: str) -> bool:
     """Return whether a module is ``aio``, or one within it that has functions for programs."""
-    private = ("_functions", "_keys", "_run", "_stream", "_wrappers", "_node", "_cluster")
+    private = ("_functions", "_horde", "_run", "_stream", "_wrap", "_node", "_cluster")
     return f"{name}.".startswith("otpy.aio.") and name.rpartition(".")[2] not in private
 
 

@@ -1,9 +1,7 @@
 """The functions of ``otpy.beam.global_`` that wait, for coroutines."""
 
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.beam import global_ as _sync
-
-_wrap = _wrappers.Wrappers("beam.global_")
 
 del_lock = _wrap.awaited(_sync.del_lock)
 """Release a lock of the current process: ``global:del_lock/2``. Raises as ``set_lock``."""
@@ -23,4 +21,4 @@ unregister_name = _wrap.awaited(_sync.unregister_name)
 whereis_name = _wrap.awaited(_sync.whereis_name)
 """Return the process that has a name in ``global``, or None."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

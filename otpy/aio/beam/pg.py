@@ -1,9 +1,7 @@
 """The functions of ``otpy.beam.pg`` that wait, for coroutines."""
 
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.beam import pg as _sync
-
-_wrap = _wrappers.Wrappers("beam.pg")
 
 join = _wrap.awaited(_sync.join)
 """Let processes of this node join a group."""
@@ -14,4 +12,4 @@ leave = _wrap.awaited(_sync.leave)
 start_link = _wrap.awaited(_sync.start_link, links=True)
 """Start a scope on this node, linked to the caller."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

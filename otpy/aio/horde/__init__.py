@@ -1,10 +1,8 @@
 """The functions of ``otpy.horde`` that wait, for coroutines."""
 
 from otpy import horde as _sync
-from otpy.aio import _wrappers
-from otpy.aio._keys import call
-from otpy.aio._stored_keys import stored_states
-from otpy.aio._watching import watch
+from otpy.aio import _wrap
+from otpy.aio._horde import call, stored_states, watch
 from otpy.aio.horde import dynamic_supervisor, registry
 from otpy.horde import (
     after_save,
@@ -17,8 +15,6 @@ from otpy.horde import (
     task_options,
     tell,
 )
-
-_wrap = _wrappers.Wrappers("horde")
 
 stop = _wrap.on_node(_sync.stop)
 """Stop the process of a key, if it has one, after the caller's earlier requests."""
@@ -52,4 +48,4 @@ __all__ = [
     "tell",
     "watch",
 ]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+_wrap.export(globals())

@@ -1,9 +1,7 @@
 """The functions of ``otpy.horde.dynamic_supervisor`` that wait, for coroutines."""
 
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.horde import dynamic_supervisor as _sync
-
-_wrap = _wrappers.Wrappers("horde.dynamic_supervisor")
 
 count_children = _wrap.awaited(_sync.count_children)
 """Return the numbers of children, running children, supervisors and workers of all nodes."""
@@ -35,4 +33,4 @@ wait_for_quorum = _wrap.awaited(_sync.wait_for_quorum)
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child of all nodes; every id is "undefined"."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

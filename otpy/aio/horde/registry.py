@@ -1,9 +1,7 @@
 """The functions of ``otpy.horde.registry`` that wait, for coroutines."""
 
-from otpy.aio import _wrappers
+from otpy.aio import _wrap
 from otpy.horde import registry as _sync
-
-_wrap = _wrappers.Wrappers("horde.registry")
 
 start_link = _wrap.on_node(_sync.start_link, links=True)
 """Start this node's part of a registry, linked to the caller."""
@@ -11,4 +9,4 @@ start_link = _wrap.on_node(_sync.start_link, links=True)
 stop = _wrap.awaited(_sync.stop)
 """Stop this node's part of a registry. The processes stay registered on the other nodes."""
 
-_wrappers.export(globals())
+_wrap.export(globals())

@@ -48,7 +48,7 @@ def test_only_otpys_own_functions_are_given_to_inspect_signature():
         for file in home.rglob("*.py")
         if re.search(r"inspect\.signature\(|from inspect import .*signature", file.read_text())
     }
-    own = {"aio/_run.py", "_inspection/answers.py", "_runtime/arguments.py", "testing/_cluster.py"}
+    own = {"aio/_wrap.py", "_inspection/answers.py", "_runtime/arguments.py", "testing/_cluster.py"}
     assert users <= {*own, "_runtime/signatures.py"}, "use otpy._runtime.signatures"
 
 
