@@ -48,7 +48,7 @@ is OTP's. Before a node stops, it stops its applications in the reverse order of
 """
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, NamedTuple
@@ -62,7 +62,6 @@ from otpy.application._spec import (
     KEYS,
     Application,
     ApplicationSpec,
-    Tables,
     check_env,
     check_name,
     checked,
@@ -197,16 +196,13 @@ def ensure_all_started(
                 done.append(name)
         except ApplicationError as failed:
             for started in reversed(done):
-                _stop_again(started)
+                try:
+                    stop(started)
+                except ApplicationError as gone:
+                    text = "application %s had ended before it was stopped again: %s"
+                    LOG.info(text, started, gone)
             raise ApplicationError((name, failed.reason), str(failed)) from failed
     return done
-
-
-def _stop_again(app: str) -> None:
-    try:
-        stop(app)
-    except ApplicationError as gone:
-        LOG.info("application %s had ended before it was stopped again: %s", app, gone)
 
 
 def _add_in_order(order: list[str], name: str, above: tuple[str, ...], is_optional: bool) -> None:
@@ -282,17 +278,13 @@ def fetch_env_(app: str, key: str) -> Any:
 
     ``Application.fetch_env!/2``.
     """
-    match fetch_env(app, key):
-        case ("ok", value):
-            return value
-        case _:
-            ours = tables()
-            prefix = (
-                f"could not fetch application environment {shown(key)} for application {shown(app)}"
-            )
-            if app in ours.loaded or ours.env.get(app):
-                raise BadArgument(f"{prefix} because configuration at {shown(key)} was not set")
-            raise BadArgument(f"{prefix} because the application was not loaded nor configured")
+    if (found := fetch_env(app, key)) != "error":
+        return found[1]
+    ours = tables()
+    prefix = f"could not fetch application environment {shown(key)} for application {shown(app)}"
+    if app in ours.loaded or ours.env.get(app):
+        raise BadArgument(f"{prefix} because configuration at {shown(key)} was not set")
+    raise BadArgument(f"{prefix} because the application was not loaded nor configured")
 
 
 def get_all_env(app: str) -> dict[str, Any]:
@@ -419,7 +411,7 @@ def get_application(module: ByName[str | ModuleType | type | Callable[..., Any]]
         name = module
     elif inspect.ismodule(module):
         name = module.__name__
-    elif isinstance(module, type) or callable(module):
+    elif callable(module):
         name = module.__module__
     else:
         raise BadArgument(f"get_application({shown(module)}): expected a module, or its name")
@@ -429,21 +421,19 @@ def get_application(module: ByName[str | ModuleType | type | Callable[..., Any]]
     return None
 
 
-def _rows(ours: Tables, names: list[str]) -> list[ApplicationInfo]:
-    specs = [ours.loaded[name] for name in reversed(names) if name in ours.loaded]
+def _rows(names: Iterable[str]) -> list[ApplicationInfo]:
+    specs = filter(None, map(tables().loaded.get, reversed(list(names))))
     return [ApplicationInfo(one.name, one.description, one.vsn) for one in specs]
 
 
 def loaded_applications() -> list[ApplicationInfo]:
     """Return a row for each loaded application, the latest first."""
-    ours = tables()
-    return _rows(ours, list(ours.loaded))
+    return _rows(tables().loaded)
 
 
 def started_applications() -> list[ApplicationInfo]:
     """Return a row for each running application, the latest first."""
-    ours = tables()
-    return _rows(ours, list(ours.running))
+    return _rows(tables().running)
 
 
 def which_applications() -> list[ApplicationInfo]:

@@ -7,6 +7,7 @@ start fails or the application ends.
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -41,11 +42,6 @@ TYPES = ("temporary", "transient", "permanent")
 Answer = tuple[bool, Any]
 Phases = list[tuple[str, list[tuple[type[Application], Any]]]]
 SHUTTING_DOWN: Answer = (False, "shutting_down")
-
-
-def report_started(name: str, node: str) -> None:
-    report = {"label": "application_started", "application": name, "started_at": node}
-    LOG.info("Application %s started at %s", name, node, extra=with_report(report))
 
 
 def report_exited(name: str, reason: Any, kind: str) -> None:
@@ -92,15 +88,6 @@ def _shown_call(cls: Any, function: Any, args: Any) -> str:
 def ended(reason: Any) -> tuple[str, tuple[str, Any]]:
     """Return the exit reason of a master whose application ended with ``reason``."""
     return (SHUTDOWN, ("application", reason))
-
-
-def end_reason(reason: Any) -> Any:
-    """Return why the application ended, given the exit reason of its master."""
-    match reason:
-        case (str("shutdown"), (str("application"), why)):
-            return why
-        case _:
-            return reason
 
 
 @dataclass(slots=True)
@@ -173,11 +160,9 @@ class Master(InternalServer[RunningApplication], green=False):
         return None
 
     def handle_cast(self, request: Any, held: RunningApplication) -> Any:
-        match request:
-            case str("stop"):
-                return Stop(ended("stopped"))
-            case _:
-                return super().handle_cast(request, held)
+        if is_word(request, "stop"):
+            return Stop(ended(STOPPED))
+        return super().handle_cast(request, held)
 
     def handle_info(self, message: Any, held: RunningApplication) -> Any:
         match message:
@@ -246,9 +231,8 @@ def _called(callback: tuple[Any, ...], run: Callable[[], Any]) -> tuple[bool, An
 
 
 def _prepare_stop(held: RunningApplication) -> None:
-    if held.started:
-        state = _safely(held.app.prep_stop, held.state)
-        held.state = held.state if state is None else state
+    if held.started and (state := _safely(held.app.prep_stop, held.state)) is not None:
+        held.state = state
 
 
 def _safely(callback: Callable[[Any], Any], state: Any) -> Any:
@@ -325,8 +309,10 @@ class Controller(InternalServer[ControllerState], kernel=True):
 
     def handle_info(self, message: Any, state: ControllerState) -> None:
         match message:
-            case Exit(Pid() as pid, reason) if pid in state.masters:
-                _ended(state, state.masters.pop(pid), end_reason(reason))
+            case Exit(Pid() as pid, (str("shutdown"), (str("application"), why)) | why) if (
+                pid in state.masters
+            ):
+                _ended(state, state.masters.pop(pid), why)
             case (str("$kill"), str(name), Pid() as pid) if state.masters.get(pid) == name:
                 text = f"application {name} did not stop in time; what is left is killed"
                 current().node.deadline.report_loss(LOG, text)
@@ -388,7 +374,9 @@ def _lacking(spec: ApplicationSpec, tables: Tables) -> tuple[str, str] | None:
 def _started(state: ControllerState, name: str, kind: str) -> None:
     with state.tables.lock:
         state.tables.started[name] = kind
-    report_started(name, current().node.name)
+    node = current().node.name
+    report = {"label": "application_started", "application": name, "started_at": node}
+    LOG.info("Application %s started at %s", name, node, extra=with_report(report))
     _answer(state.starters.pop(name, []), (True, None))
 
 
@@ -450,17 +438,12 @@ def _ended(state: ControllerState, name: str, why: Any) -> None:
         stops_node = kind == "permanent" or (kind == "transient" and not is_word(why, NORMAL))
         if state.deadline is None and stops_node:
             label = "application_start_failure" if failed else "application_terminated"
-            _take_down((label, name, why))
+            node = current().node
+            LOG.critical("Node %s stops: (%s) %s: %s", node.name, label, name, shown_end(why))
+            node.halt((label, name, why))
     _answer(stoppers or [], (True, None))
     if state.deadline is not None:
         _stop_next(state)
-
-
-def _take_down(reason: tuple[str, str, Any]) -> None:
-    node = current().node
-    label, name, why = reason
-    LOG.critical("Node %s stops: (%s) %s: %s", node.name, label, name, shown_end(why))
-    node.halt(reason)
 
 
 def _stop_next(state: ControllerState) -> None:
@@ -496,10 +479,8 @@ def controller() -> str:
         if not hooked:
             node.own(Unsupervised).add(node)
             node.before_stop(lambda _, seconds: stop_all(node, seconds))
-        try:
+        with suppress(AlreadyStarted):  # another process has just started it
             gen_server.start(Controller, tables, name=NAME)
-        except AlreadyStarted:
-            pass  # another process has just started it
     return NAME
 
 

@@ -180,8 +180,7 @@ def _mod(spec: ApplicationSpec) -> tuple[type[Application], Any] | None:
     given = spec.mod
     if given is None:
         return None
-    pair = is_tuple(given) and len(given) == 2
-    found, args = given if pair else (given, None)
+    found, args = _with_args(given)
     if isinstance(found, str):
         found = resolved(spec.name, found)
     if not (isinstance(found, type) and issubclass(found, Application)):
@@ -209,15 +208,14 @@ def resolved(name: str, path: str) -> Any:
 
 def _phases(spec: ApplicationSpec) -> tuple[tuple[str, Any], ...]:
     given: object = spec.start_phases
-    if not is_sequence(given):
+    phases = tuple(map(_with_args, given)) if is_sequence(given) else None
+    if phases is None or not all(isinstance(phase, str) for phase, _ in phases):
         raise _wrong(spec.name, "start_phases", given, "a tuple of phases or (phase, args)")
-    made: list[tuple[str, Any]] = []
-    for one in given:
-        phase, args = one if is_tuple(one) and len(one) == 2 else (one, None)
-        if not isinstance(phase, str):
-            raise _wrong(spec.name, "start_phases", given, "a tuple of phases or (phase, args)")
-        made.append((phase, args))
-    return tuple(made)
+    return phases
+
+
+def _with_args(given: Any) -> tuple[Any, Any]:
+    return (given[0], given[1]) if is_tuple(given) and len(given) == 2 else (given, None)
 
 
 def from_table(name: str, table: object, where: str) -> ApplicationSpec:
@@ -254,9 +252,7 @@ def place(path: object) -> Path:
         raise BadArgument(f"path={shown(path)}; expected that of a file or directory")
     given = Path(path).absolute()
     if given.is_dir():
-        for file in _upwards(given):
-            if file.is_file():
-                return file
+        given = next(iter(_project_files(given)), given)
     if not given.is_file():
         raise BadArgument(
             f"path={str(path)!r}: no such file, nor a directory under a pyproject.toml"
@@ -264,26 +260,22 @@ def place(path: object) -> Path:
     return given
 
 
-def _upwards(directory: Path) -> list[Path]:
-    return [folder / "pyproject.toml" for folder in (directory, *directory.parents)]
-
-
-def _project_files() -> list[Path]:
-    """Return the files from the current directory upwards, in the folders that may be entered."""
-    return [file for file in _upwards(Path.cwd()) if os.path.isfile(file)]
+def _project_files(directory: Path) -> list[Path]:
+    """Return the files from a directory upwards, in the folders that may be entered."""
+    files = [folder / "pyproject.toml" for folder in (directory, *directory.parents)]
+    return [file for file in files if os.path.isfile(file)]
 
 
 @may_use_files
 def find(name: str, places: list[Path]) -> ApplicationSpec:
     """Find a specification. Raises ``ApplicationError(("no such application", name))``."""
-    searched = list(dict.fromkeys([*places, *_project_files()]))
+    searched = list(dict.fromkeys([*places, *_project_files(Path.cwd())]))
     for file in searched:
         if (table := _applications(file).get(name)) is not None:
             return from_table(name, table, f"{file} [tool.otpy.applications.{name}]")
     installed = entry_points(group=GROUP)
-    for entry in installed:
-        if entry.name == name:
-            return _of_entry(name, entry.load())
+    if name in installed.names:
+        return _of_entry(name, installed[name].load())
     where = ", ".join(map(str, searched)) or f"no pyproject.toml from {Path.cwd()} upwards"
     others = ", ".join(sorted(entry.name for entry in installed)) or "none"
     raise ApplicationError(
@@ -297,7 +289,7 @@ def find(name: str, places: list[Path]) -> ApplicationSpec:
 @may_use_files
 def name_of_class(module: type[Application]) -> str | None:
     """Return the name of the application that a ``pyproject.toml`` has with this ``mod``."""
-    for file in _project_files():
+    for file in _project_files(Path.cwd()):
         for name, table in _applications(file).items():
             mod = table.get("mod") if is_mapping(table) else None
             path = mod[0] if is_sequence(mod) and mod else mod
@@ -351,8 +343,7 @@ class Tables:
                     ("already_loaded", name), f"application {shown(name)} is loaded already"
                 )
             self.loaded[name] = spec
-            kept = {**self.env.get(name, {}), **spec.env, **self.persistent.get(name, {})}
-            self.env[name] = kept
+            self.env[name] = {**self.env.get(name, {}), **spec.env, **self.persistent.get(name, {})}
 
     def unload(self, name: str) -> None:
         """Remove an application and those it includes. Raises ``ApplicationError``."""
@@ -374,16 +365,11 @@ class Tables:
 
     def _with_included(self, name: str) -> list[str]:
         """Return a loaded application and, in any depth, those that it includes and are loaded."""
-        found: dict[str, None] = {}
-        left = [name]
-        while left:
-            one = left.pop()
-            if one not in found:
-                found[one] = None
-                spec = self.loaded.get(one)
-                included = () if spec is None else spec.included_applications
-                left += [other for other in included if other in self.loaded]
-        return list(found)
+        found = [name]
+        for one in found:  # the list grows meanwhile
+            included = self.loaded[one].included_applications if one in self.loaded else ()
+            found += [other for other in included if other in self.loaded and other not in found]
+        return found
 
     def put(self, config: dict[str, dict[str, Any]], persistent: bool) -> None:
         with self.lock:

@@ -83,11 +83,8 @@ from otpy.ets._server import (
     create,
     end_of,
     find,
-    forget,
     info_of,
     readable,
-    release_name,
-    take_name,
     writable,
 )
 from otpy.terms.errors import BadArgument, NoTable
@@ -158,12 +155,12 @@ def rename(table: AnyTable, name: Name) -> None:
     """Give a table another name: ``ets:rename/2``. Raises ``NameTaken``, ``NotAName``."""
     found = writable(table, "rename")
     local_key(name)  # raises if it cannot be a name
-    node = current().node
-    with node.own(Owners).lock:
+    owners = current().node.own(Owners)
+    with owners.lock:
         if found.named:
-            take_name(node, found, name)
+            owners.take_name(found, name)
             if local_key(name) != local_key(found.name):
-                release_name(node, found)
+                owners.release_name(found)
         found.name = name
 
 
@@ -331,7 +328,7 @@ def delete(table: AnyTable, key: Any = UNSET) -> None:
     found = writable(table, "delete")
     owner, found.owner = found.owner, NOBODY
     if owner.pid is not None:
-        forget(current().node, found, owner.pid)
+        current().node.own(Owners).forget(found, owner.pid)
     old, found.data = found.data, NoRows(end_of(found))
     del old
 
@@ -380,15 +377,9 @@ def update(
             raise _moved(found, "update", key, new)
         writable(found, "update")  # raises if this process or the table has ended meanwhile
         with found.lock:
-            if _swap(found, "update", form, old, new):
+            if found.data.rows.get(form) is old:
+                _put_all(found, "update", [(form, new)])
                 return new
-
-
-def _swap(table: Table, what: str, key: Key, old: Row | None, new: Row) -> bool:
-    try:
-        return table.data.swap(key, old, new)
-    except BadArgument as error:
-        raise _named(table, what, error) from error
 
 
 def _single(table: Table, what: str) -> Table:
@@ -443,8 +434,7 @@ def _other(table: Table, what: str, row: Row, position: Any) -> int:
 
 def _like(row: Row, parts: list[Any]) -> Row:
     """Return a row of the same class, which may be a named tuple."""
-    make = getattr(type(row), "_make", tuple)
-    return cast("Row", make(parts))
+    return cast("Row", getattr(type(row), "_make", tuple)(parts))
 
 
 def update_counter(

@@ -49,7 +49,6 @@ class Walk:
         self.new.extend(new)
 
     def sort_in(self) -> None:
-        """Give the new keys their places."""
         new, self.new = self.new, []
         if len(new) * FEW_RATIO > len(self.keys):
             self._set(sorted(dict.fromkeys(chain(self.keys, new)), key=hash))
@@ -96,7 +95,6 @@ class Overlay(dict[Key, Any]):
     below: dict[Key, Any]
 
     def get(self, key: Key, default: Any = None, /) -> Any:
-        """Return the new row of a key, or else the old one."""
         return self[key] if key in self else self.below.get(key, default)
 
 
@@ -190,14 +188,12 @@ class Rows:
         """Return rows among which are all that match one of the patterns."""
         keys: list[Key] = []
         for pattern in patterns:
-            found = self._keys_for(pattern[self.at]) if self._has_key(pattern) else None
+            has_key = is_tuple(pattern) and len(pattern) > self.at
+            found = self._keys_for(pattern[self.at]) if has_key else None
             if found is None:
                 return self.all()
             keys += found
         return self._rows_of(dict.fromkeys(keys))
-
-    def _has_key(self, pattern: Any) -> bool:
-        return is_tuple(pattern) and len(pattern) > self.at
 
     def _keys_for(self, pattern: Any) -> list[Key] | None:
         """Return keys among which are all that match the pattern of a key; None if any may."""
@@ -255,7 +251,6 @@ class Rows:
         return self.first()
 
     def prev(self, key: Any) -> Any:
-        """Return the key after ``key``, as ``next`` does."""
         return self.next(key)
 
 

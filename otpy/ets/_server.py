@@ -140,6 +140,29 @@ class Owners:
         """Return the process that owns the table with this name."""
         return None if (table := self.named.get(name)) is None else table.owner.pid
 
+    def take_name(self, table: Table, name: Name) -> None:
+        """Give a table a name. The caller has the lock. Raises ``NameTaken``."""
+        key = local_key(name)
+        holder = self.named.get(key)
+        if holder is not None and holder is not table and holder.owner.alive:
+            raise NameTaken(f"{holder.owner.pid!r} has a table with the name {shown(name)}")
+        self.named[key] = table
+
+    def release_name(self, table: Table) -> None:
+        """Free the name of a table. The caller has the lock."""
+        key = local_key(table.name)
+        if self.named.get(key) is table:
+            del self.named[key]
+
+    def forget(self, table: Table, pid: Pid) -> None:
+        """Remove a table of a live process."""
+        with self.lock:
+            self.release_name(table)
+            held = self.tables.get(pid, {})
+            held.pop(table, None)
+            if not held:
+                self.tables.pop(pid, None)
+
 
 def create(options: Options) -> Table:
     """Create a table that belongs to the current process. Raises ``NameTaken``."""
@@ -154,39 +177,12 @@ def create(options: Options) -> Table:
     table = Table(*options, me)
     with owners.lock:
         if table.named:
-            take_name(node, table, table.name)
+            owners.take_name(table, table.name)
         owners.tables.setdefault(me.pid, {})[table] = None
     if not me.alive:  # it may have ended before the table was listed
         ended(node, owners, me.pid)
         me.raise_dead()
     return table
-
-
-def take_name(node: Node, table: Table, name: Name) -> None:
-    """Give a table a name. The caller has the lock of ``Owners``. Raises ``NameTaken``."""
-    key = local_key(name)
-    holder = node.own(Owners).named.get(key)
-    if holder is not None and holder is not table and holder.owner.alive:
-        raise NameTaken(f"{holder.owner.pid!r} has a table with the name {shown(name)}")
-    node.own(Owners).named[key] = table
-
-
-def release_name(node: Node, table: Table) -> None:
-    """Free the name of a table. The caller has the lock of ``Owners``."""
-    key = local_key(table.name)
-    if node.own(Owners).named.get(key) is table:
-        del node.own(Owners).named[key]
-
-
-def forget(node: Node, table: Table, pid: Pid) -> None:
-    """Remove a table of a live process."""
-    owners = node.own(Owners)
-    with owners.lock:
-        release_name(node, table)
-        held = owners.tables.get(pid, {})
-        held.pop(table, None)
-        if not held:
-            owners.tables.pop(pid, None)
 
 
 def ended(node: Node, owners: Owners, pid: Pid) -> list[Signal]:
@@ -195,7 +191,7 @@ def ended(node: Node, owners: Owners, pid: Pid) -> list[Signal]:
         with owners.lock:
             tables = owners.tables.pop(pid, {})
             for table in tables:
-                release_name(node, table)
+                owners.release_name(table)
         for table in tables:
             old, table.data = table.data, NoRows(end_of(table))
             node.disposal.free(old)
@@ -219,7 +215,7 @@ def readable(table: Any, what: str) -> Table:
     """Return a table that the current process may read. Raises ``NoTable``, ``BadArgument``."""
     found = find(table, what)
     if not found.owner.alive:
-        raise gone(found, what)
+        raise NoTable(f"ets.{what}: {end_of(found)}")
     if found.hidden and current() is not found.owner:
         raise refused(found, what)
     return found
@@ -235,14 +231,10 @@ def writable(table: Any, what: str) -> Table:
     except KeyError:
         found = find(table, what)
     if not found.owner.alive:
-        raise gone(found, what)
+        raise NoTable(f"ets.{what}: {end_of(found)}")
     if not found.shared and me is not found.owner:
         raise refused(found, what)
     return found
-
-
-def gone(table: Table, what: str) -> NoTable:
-    return NoTable(f"ets.{what}: {end_of(table)}")
 
 
 def end_of(table: Table) -> str:
@@ -285,26 +277,14 @@ def _list_named_tables(node: Node, own: bool) -> Iterator[dict[str, Any]]:
     """Yield the tables that processes find by name; with ``own`` none: nobody leads one."""
     for table in [] if own else list(node.own(Owners).named.values()):
         if (about := info_of(table)) is not None:
-            yield item(
-                node,
-                table.name,
-                "table",
-                leads=False,
-                rows=about["size"],
-                owner=pid_text(about["owner"]),
-                type=about["type"],
-                access=about["protection"],
-            )
+            owner = pid_text(about["owner"])
+            yield item(node, table.name, "table", leads=False, owner=owner, **_inspected(about))
 
 
 def _tables_of(owners: Owners, proc: Process) -> list[dict[str, Any]]:
     tables = filter(None, map(info_of, list(owners.tables.get(proc.pid, ()))[:MAX_TABLES]))
-    return [
-        {
-            "name": name_text(one["name"]),
-            "rows": one["size"],
-            "type": one["type"],
-            "access": one["protection"],
-        }
-        for one in tables
-    ]
+    return [{"name": name_text(one["name"]), **_inspected(one)} for one in tables]
+
+
+def _inspected(about: dict[str, Any]) -> dict[str, Any]:
+    return {"rows": about["size"], "type": about["type"], "access": about["protection"]}
