@@ -240,7 +240,9 @@ class Invocation(NamedTuple):
         self, stop: isolation.StopSignal, on_exit: Callable[[int], None] | None = None
     ) -> tuple[int, bool]:
         """Run the program; return its code, and whether it has left other programs behind."""
-        env = {**_inherited_variables(), **self.env, **_token_variable()}
+        hidden = (*NODE_VARIABLES, TOKEN_VARIABLE)
+        inherited = {name: value for name, value in os.environ.items() if name not in hidden}
+        env = {**inherited, **self.env, **_token_variable()}
         env |= _session_variable(env)
         ended: tuple[int, bool] = isolation.commands().run(
             self.title, self.args, env, self.cwd, stop, on_exit
@@ -295,11 +297,6 @@ def _text(value: Any, what: str) -> str:
 
 def _refuse(text: str) -> NoReturn:
     raise BadChildSpec("invalid_command", f"Command: {text}")
-
-
-def _inherited_variables() -> dict[str, str]:
-    hidden = (*NODE_VARIABLES, TOKEN_VARIABLE)
-    return {name: value for name, value in os.environ.items() if name not in hidden}
 
 
 def _session_variable(env: Mapping[str, str]) -> dict[str, str]:

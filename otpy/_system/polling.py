@@ -65,6 +65,13 @@ def new_poll() -> Poll:
     return select.poll() if hasattr(select, "poll") else Select()
 
 
+def becomes_readable(file: int | socket.socket, seconds: float | None) -> bool:
+    """Wait until a descriptor is readable; return False after ``seconds``. Not for Windows."""
+    poll = select.poll()  # ``select.select`` fails from 1,024 open files on
+    poll.register(file, READABLE)
+    return bool(poll.poll(None if seconds is None else 1000 * seconds))
+
+
 class Waker:
     """A descriptor that becomes readable when ``wakeup`` is called: an eventfd, or a socket."""
 

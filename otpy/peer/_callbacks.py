@@ -40,7 +40,13 @@ class Callbacks:
         self.then = NOTHING
         self.is_async = False
         self.checks_read_only = False
-        served: list[Handler] = [self.init, self.call, self.message, self.tick, self.go_on]
+        served: list[Handler] = [
+            self.init,
+            self.call,
+            self.message,
+            self.tick,
+            self.handle_continue,
+        ]
         served += [self.terminate, self.get_state, self.set_state]
         served += [self.format_status, self.change_code, self.hand_off, self.get_then]
         self.handlers = {one.__name__: one for one in served}
@@ -61,7 +67,6 @@ class Callbacks:
         is_async: bool,
         checks_read_only: bool,
     ) -> Result:
-        """Make the object and call its ``init``."""
         talk.pid, self.is_async = Pid(*pid[1:]), is_async
         talk.has_server = True
         self.checks_read_only = checks_read_only
@@ -78,7 +83,6 @@ class Callbacks:
         return self._result(result, (Ok,))
 
     def call(self, talk: Conversation, value: Packed, caller: list[Any], tag: str) -> Result:
-        """Call ``handle_call``."""
         try:
             request = self.child.open(talk, value)
         except DecodeError as error:
@@ -90,7 +94,6 @@ class Callbacks:
         return self._result(self._run(callback, request, from_, self.state), (Reply, NoReply, Stop))
 
     def message(self, talk: Conversation, value: Packed, callback: str) -> Result:
-        """Call ``handle_cast`` or ``handle_info``."""
         try:
             message = self.child.open(talk, value)
         except DecodeError as error:
@@ -100,11 +103,9 @@ class Callbacks:
         return self._next(self._run(getattr(self.module, callback), message, self.state))
 
     def tick(self, _talk: Conversation, _value: Packed) -> Result:
-        """Call ``handle_tick``."""
         return self._next(self._run(self.module.handle_tick, self.state))
 
-    def go_on(self, _talk: Conversation, _value: Packed) -> Result:
-        """Call ``handle_continue``."""
+    def handle_continue(self, _talk: Conversation, _value: Packed) -> Result:
         arg, self.continue_ = self.continue_, UNSET
         return self._next(self._run(self.module.handle_continue, arg, self.state))
 
@@ -146,16 +147,13 @@ class Callbacks:
         return (), self.then
 
     def terminate(self, talk: Conversation, value: Packed) -> Result:
-        """Call ``terminate``."""
         self._run(self.module.terminate, self.child.open(talk, value), self.state)
         return (), NOTHING
 
     def get_state(self, _talk: Conversation, _value: Packed) -> Result:
-        """Return a copy of the state."""
         return (), pack(self.state, "state")
 
     def set_state(self, talk: Conversation, value: Packed) -> Result:
-        """Replace the state."""
         self.state = self.child.open(talk, value)
         return (), NOTHING
 
@@ -173,7 +171,6 @@ class Callbacks:
         return (), pack(self.child.run(self.module.hand_off, self.state), "hand-off")
 
     def change_code(self, talk: Conversation, value: Packed) -> Result:
-        """Let another class take over the state."""
         kind, old_vsn, extra = self.child.open(talk, value)
         self.module, self.state = self.module._otpy_changed_to(kind, old_vsn, self.state, extra)
         return (), NOTHING

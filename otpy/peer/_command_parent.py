@@ -12,7 +12,6 @@ its own parent have ended. Each gets it once, however often the stop is requeste
 """
 
 import os
-import select
 import signal
 import socket
 import subprocess
@@ -22,6 +21,7 @@ from contextlib import suppress
 from typing import Any
 
 from otpy._system import descendants, kernel, processes, shells
+from otpy._system.polling import becomes_readable
 from otpy._system.signals import stop_signals
 from otpy.peer import _surroundings
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
@@ -57,9 +57,6 @@ class CommandParent(Side):
         self._is_stopping = False
         self._signalled: set[int] = set()
         self._wakeup, self._waker = socket.socketpair()
-        self._listen()
-
-    def _listen(self) -> None:
         self._waker.setblocking(False)
         signal.set_wakeup_fd(self._waker.fileno(), warn_on_full_buffer=False)
         # A signal for the whole service, or for the program's group, must not end this process.
@@ -117,9 +114,7 @@ class CommandParent(Side):
 
     def _wait(self, seconds: float) -> None:
         """Wait for a signal, and reap the children that have ended."""
-        poll = select.poll()
-        poll.register(self._wakeup, select.POLLIN)
-        if poll.poll(1000 * seconds):
+        if becomes_readable(self._wakeup, seconds):
             self._wakeup.recv(4096)
         if os.getppid() != self._server:  # without the fork server, no lease is enforced
             print_survivors(Sweep(os.getpid()).finish())

@@ -4,7 +4,6 @@ The child starts the program, passes a stop on, and reports the end (``_command_
 """
 
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
 
 from otpy._behaviours.isolation import StopSignal
 from otpy._runtime._current import current
@@ -20,13 +19,6 @@ from otpy.terms.errors import ProcessExit, StartError
 USE_EXEC = "if it is a script, start its program with exec, because a shell passes no signal on"
 
 
-class Exit(NamedTuple):
-    """The end of a program. ``code`` is minus the number of the signal that killed it."""
-
-    code: int
-    has_left_programs: bool  # True if it has left programs behind, which have been killed
-
-
 def prepare(node: Node) -> None:
     """Start the node's fork server now, so that a command starts at once. Raises ``OSError``."""
     node.own(Programs).prepare(node)
@@ -39,9 +31,10 @@ def run(
     cwd: str | None,
     stop: StopSignal,
     on_exit: Callable[[int], None] | None = None,
-) -> Exit:
-    """Run a program, which reports call ``title``, and return how it has ended.
+) -> tuple[int, bool]:
+    """Run a program, which reports call ``title``, and wait for its end.
 
+    Return its code, or minus the signal that killed it, and whether its leftovers were killed.
     ``on_exit`` gets the code before the clean-up, during which the caller may still be stopped.
     Raises ``OSError`` if the program cannot be started, and ``ProcessExit`` if it is stopped.
     """
@@ -66,20 +59,16 @@ def run(
     has_killed_programs = has_left_programs and not program.has_survivors
     if has_killed_programs and code < 0:
         LOG.info("killed what `%s` has left running; %s", title, USE_EXEC)
-    return Exit(code, has_killed_programs)
+    return code, has_killed_programs
 
 
 def forward(node: Node, number: int) -> None:
     """Send a signal to the program of each command that runs on a node."""
     name, _ = described(number)
-    for program, pid in _running(node):
+    for program in list(node.own(Programs).running):
+        if (pid := program.command_pid) is None:
+            continue
         if descendants.send(pid, number):
             LOG.info("passed %s on to `%s`", name, program.command)
         else:
             LOG.warning("`%s` did not get %s: it runs as another user", program.command, name)
-
-
-def _running(node: Node) -> list[tuple[Program, int]]:
-    """Return the commands of a node whose programs run, each with the pid of its program."""
-    programs = list(node.own(Programs).running)
-    return [(program, pid) for program in programs if (pid := program.command_pid) is not None]

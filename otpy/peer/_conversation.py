@@ -85,7 +85,6 @@ class Side:
         raise NotImplementedError
 
     def take_dropped(self) -> list[int]:
-        """Return the numbers in ``dropped``, and remove them."""
         taken: list[int] = []
         try:
             while True:
@@ -94,7 +93,6 @@ class Side:
             return taken
 
     def note(self, frame: Frame) -> None:
-        """Handle a note of the other side."""
         if frame.head[1] == "dropped":
             for number in frame.head[2]:
                 self.lent.pop(number, None)
@@ -159,7 +157,6 @@ class Proxy:
         return self._use("__next__")
 
     def close(self) -> None:
-        """Close a stream."""
         self._use("close")
 
     def __enter__(self) -> Self:
@@ -182,7 +179,6 @@ class LeaseProxy(Proxy):
     """Stands for a lease, which only the parent can keep up to date."""
 
     def valid(self) -> bool:
-        """Return whether the lease is valid now."""
         return bool(self._use("valid"))
 
     def __getattr__(self, name: str) -> Any:

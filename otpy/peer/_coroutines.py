@@ -127,7 +127,6 @@ class Coroutines:
         return None if loan is None or loan.is_over else loan
 
     def talk(self) -> Access:
-        """Return the conversation of the running task."""
         task = running_task()
         assert task is not None
         talk = self.given_talk() or self._own.get(task)
@@ -215,7 +214,7 @@ def replace_aio(child: "Child", module: ModuleType) -> None:
     own: dict[str, Any] = {
         **dict.fromkeys(("process.sleep", "timer.sleep"), asyncio.sleep),
         "process.receive": receive,
-        "process.blocking": _blocking,
+        "process.blocking": asyncio.to_thread,
     }
 
     def replace(holder: Any, prefix: str) -> None:
@@ -236,10 +235,6 @@ def replace_aio(child: "Child", module: ModuleType) -> None:
     replace(module, "" if path[0] == "_" else f"{path}.")
 
 
-async def _blocking(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    return await asyncio.to_thread(fn, *args, **kwargs)
-
-
 class _Stream:
     """A stream of the parent, for ``async for``."""
 
@@ -257,7 +252,6 @@ class _Stream:
         return result
 
     async def aclose(self) -> None:
-        """Kill the tasks that still run."""
         await self._waiting(self._stream.close)
 
     async def __aenter__(self) -> Self:

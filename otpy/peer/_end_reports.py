@@ -42,7 +42,6 @@ def dumped_traceback(fd: int) -> str:
 
 
 def report_crash(owner: Process, os_pid: int, crash: Crash, doing: str | None) -> None:
-    """Report that a process dies of the end of its OS process."""
     lines = [
         f"Process {called(owner)} has lost its OS process {os_pid}",
         f"** {shown_reason(crash)}",

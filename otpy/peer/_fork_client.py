@@ -2,7 +2,6 @@
 
 import json
 import os
-import select
 import signal
 import socket
 import subprocess
@@ -13,6 +12,7 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from otpy._behaviours.isolation import pinned, pinned_file, require_python
+from otpy._system.polling import becomes_readable
 from otpy.peer._sweeps import Survivor
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 
@@ -73,7 +73,6 @@ class ForkServer:
 
     @property
     def runs(self) -> bool:
-        """True until the server has ended."""
         return self._process.poll() is None
 
     def fork(
@@ -172,7 +171,7 @@ class Forked:
     def ends_within(self, timeout: float | None) -> bool:
         """Wait until the child or the server has ended; return False after ``timeout`` seconds."""
         fd = self.status.sock.fileno()
-        return fd == -1 or _becomes_readable(fd, timeout)
+        return fd == -1 or becomes_readable(fd, timeout)
 
     def wait(self, timeout: float | None = None) -> Ending:
         """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""
@@ -180,18 +179,11 @@ class Forked:
         return Ending(code, cause, tuple(Survivor(*one) for one in survivors))
 
     def close(self) -> None:
-        """Forget the child."""
         self.status.close()
 
 
-def _becomes_readable(fd: int, timeout: float | None) -> bool:
-    poll = select.poll()  # ``select.select`` fails from 1,024 open files on
-    poll.register(fd, select.POLLIN)
-    return bool(poll.poll(None if timeout is None else 1000 * timeout))
-
-
 def _answer(wire: Wire, server: int, timeout: float | None) -> list[Any]:
-    if not _becomes_readable(wire.sock.fileno(), timeout):
+    if not becomes_readable(wire.sock.fileno(), timeout):
         raise TimeoutError(f"the fork server, process {server}, does not answer")
     try:
         return wire.receive().head

@@ -150,7 +150,6 @@ class Server:
             self.poll.register(sock, select.POLLIN)
 
     def serve(self) -> None:
-        """Serve until the program ends."""
         with suppress(EOFError, ConnectionError):
             self.control.send(())
             due = 0.0
@@ -165,7 +164,6 @@ class Server:
                     self._check_memory()
 
     def end_children(self) -> None:
-        """End all children, and wait until they have ended."""
         self.poll.unregister(self.control.sock)
         self._watch(0.0)  # the program may have renewed a lease just before its end
         for child in self.children.values():
@@ -271,7 +269,6 @@ class Server:
                 os.close(fd)
 
     def _run_child(self, server: int, module: Any, fds: Sequence[int], plan: Any) -> NoReturn:
-        """Run a child from the fork to its end."""
         code = 1
         try:
             processes.die_with_parent()

@@ -158,8 +158,7 @@ class _Finder:
                 importlib.import_module("otpy.peer._coroutines").replace_aio(self.child, module)
 
         spec.loader.exec_module = exec_module
-        found: ModuleSpec = spec
-        return found
+        return cast("ModuleSpec", spec)
 
 
 def _replace(child: "Child", module: ModuleType) -> None:

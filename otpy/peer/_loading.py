@@ -73,7 +73,10 @@ class Modules:
         try:
             return loaded(module, name)
         except AttributeError:
-            raise _missing(f"{module}:{name}") from None
+            raise DecodeError(
+                f"{module}:{name} does not exist in the new OS process; define it at the top level "
+                'of a module, and not under `if __name__ == "__main__":`'
+            ) from None
 
     def _set_up_django(self, talk: Conversation) -> None:
         if self._django is not None and has_django_settings():
@@ -100,13 +103,6 @@ class Modules:
             raise DecodeError(f"{what} cannot be imported in the new OS process: {why}") from None
         finally:
             IMPORTING.active = before
-
-
-def _missing(name: str) -> DecodeError:
-    return DecodeError(
-        f"{name} does not exist in the new OS process; define it at the top level of a module, and "
-        'not under `if __name__ == "__main__":`'
-    )
 
 
 def _load_script(file: str | None, spec: str | None, source: bytes | None) -> None:
@@ -165,8 +161,5 @@ def _leads_to(module: str, file: str) -> bool:
         spec = importlib.util.find_spec(module)
     except ModuleNotFoundError:
         return False  # its package is not found either
-    return (
-        spec is not None
-        and spec.origin is not None
-        and Path(spec.origin).resolve() == Path(file).resolve()
-    )
+    origin = spec.origin if spec is not None else None
+    return origin is not None and Path(origin).resolve() == Path(file).resolve()

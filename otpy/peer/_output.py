@@ -52,7 +52,6 @@ def levels() -> dict[str, int]:
 
 
 def log(value: Packed) -> None:
-    """Hand a record of a child to the logger of its name."""
     record = logging.makeLogRecord(value.open())
     logger = logging.getLogger(record.name)
     HOOKS.restore()
@@ -64,7 +63,6 @@ def log(value: Packed) -> None:
 
 
 def write(stream: str, data: bytes) -> None:
-    """Print the output of a child."""
     file = getattr(sys, stream)
     with suppress(OSError, ValueError, AttributeError):  # it is closed, broken or None
         file.write(data.decode(errors="replace"))

@@ -167,10 +167,10 @@ class IsolatedLoop(ForwardingLoop):
         return self._result("message", ("handle_info",), packed)
 
     def _handle_continue(self, _arg: Any, _state: Any) -> Any:
-        return self._result("go_on", (), NOTHING)
+        return self._result("handle_continue")
 
     def _handle_tick(self, _state: Any) -> Any:
-        return self._result("tick", (), NOTHING)
+        return self._result("tick")
 
     def _terminate(self, reason: Any, _state: Any) -> None:
         self._request("terminate", (), pack(or_text(reason)))
@@ -213,7 +213,7 @@ class IsolatedLoop(ForwardingLoop):
         assert self.program is not None
         return self.program.request(what, fields, value).value.open()
 
-    def _result(self, what: str, fields: tuple[Any, ...], packed: Packed) -> Any:
+    def _result(self, what: str, fields: tuple[Any, ...] = (), packed: Packed = NOTHING) -> Any:
         """Run a callback in the child, and return its result without the state."""
         assert self.program is not None
         frame = self.program.request(what, fields, packed)
@@ -276,7 +276,7 @@ class IsolatedLoop(ForwardingLoop):
             return None  # it is a standby
         if self.changing or current() is not self.proc:
             return IN_CHILD  # the callback that is to get it has it already
-        return self._request("get_state", (), NOTHING)
+        return self._request("get_state")
 
     def replace_state(self, state: Any) -> None:
         if state is not IN_CHILD and self.program is not None:

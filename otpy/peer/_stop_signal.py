@@ -10,7 +10,6 @@ a socket down before it sends its signal, and the handler ignores a signal that 
 """
 
 import os
-import select
 import signal
 import socket
 import sys
@@ -21,6 +20,7 @@ from contextlib import contextmanager, suppress
 from typing import NoReturn
 
 from otpy._system import clocks, descendants
+from otpy._system.polling import becomes_readable
 from otpy.peer._fork_server import IGNORED, INTERRUPT_SIGNAL, do_nothing
 from otpy.peer._multiprocessing import (
     START_TIMEOUT,
@@ -71,12 +71,7 @@ class StopHandler:
     @property
     def is_asked(self) -> bool:
         """True once the parent has begun the stop."""
-        return self._has_notice(wait=False)
-
-    def _has_notice(self, wait: bool) -> bool:
-        poll = select.poll()
-        poll.register(self._notice, select.POLLIN)
-        return bool(poll.poll(None if wait else 0))
+        return becomes_readable(self._notice, 0)
 
     @property
     def _is_installed(self) -> bool:
@@ -144,7 +139,7 @@ class StopHandler:
         """
         main = threading.main_thread().ident
         assert main is not None
-        self._has_notice(wait=True)
+        becomes_readable(self._notice, None)
         while True:
             time.sleep(WAKE_INTERVAL)
             if self._is_installed:

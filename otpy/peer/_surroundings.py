@@ -62,7 +62,6 @@ def _command() -> bytes | None:
 
 
 def adopt(plan: dict[str, Any]) -> None:
-    """Adopt the ``surroundings`` of the parent."""
     for name in os.environb.keys() - plan["environment"].keys():
         del os.environb[name]
     os.environb.update(plan["environment"].items() - os.environb.items())

@@ -44,7 +44,6 @@ class Sweep:
         return [Survivor(pid, processes.name_of(pid), pid in refused) for pid in left]
 
     def finish(self) -> list[Survivor]:
-        """Take all steps, and return the survivors."""
         while (survivors := self.step()) is None:
             time.sleep(SWEEP_INTERVAL)
         return survivors

@@ -315,7 +315,6 @@ class Wire:
             pass  # it is closed already
 
     def close(self) -> None:
-        """Close this end."""
         self.sock.close()
         fds, self._reader.fds = self._reader.fds, ()
         for fd in fds:
