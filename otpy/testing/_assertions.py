@@ -7,7 +7,7 @@ it down. A failure shows what was expected and what is in the mailbox.
 import inspect
 import time
 from collections.abc import Callable
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from otpy import process
 from otpy._runtime import waiting
@@ -24,7 +24,6 @@ from otpy.testing._timeouts import TIMEOUTS as TIMEOUTS
 
 # Waiting for a condition.
 
-T = TypeVar("T")
 FIRST_PAUSE = 0.001  # seconds between two probes, at first
 LAST_PAUSE = 0.02  # seconds between two probes, in the end
 SHOWN_MESSAGES = 10  # messages that a failed assertion lists
@@ -36,7 +35,7 @@ UNDER_FREEZEGUN = (
 Where = Callable[[Any], bool]
 
 
-class Probing(Generic[T]):
+class Probing[T]:
     """The results of repeated probes, until one is true or the time is over."""
 
     def __init__(self, timeout: float, now: Callable[[], float]) -> None:
@@ -55,7 +54,6 @@ class Probing(Generic[T]):
 
     @property
     def over(self) -> bool:
-        """True if a probe has succeeded or the time is over."""
         return bool(self._value) or self._now() >= self._began + self._timeout
 
     @property
@@ -92,10 +90,8 @@ def eventually[T](probe: Callable[[], T], timeout: Seconds | None = None) -> T:
     A green or simulated process lets other processes run meanwhile, and measures the time by its
     node's clock. In a coroutine, use ``await otpy.testing.aio.eventually(...)``.
     """
-    timeout = in_seconds(timeout)
     check_function("eventually", probe)
-    timeout = TIMEOUTS.eventually if timeout is None else timeout
-    check_seconds("timeout", timeout)
+    timeout = check_seconds("timeout", TIMEOUTS.eventually if timeout is None else timeout)
     check_may_wait("testing.eventually", "otpy.testing.aio.eventually")
     return probed(probe, timeout)
 
@@ -143,15 +139,12 @@ class Expected:
 
 
 def _mailbox() -> str:
-    """Return the mailbox of the current process as the text that a failure shows."""
     messages = queued(current())
     if not messages:
         return "The process mailbox is empty."
-    first = (
-        f"Showing {SHOWN_MESSAGES} of {len(messages)} messages in the mailbox"
-        if len(messages) > SHOWN_MESSAGES
-        else "The process mailbox:"
-    )
+    first = "The process mailbox:"
+    if len(messages) > SHOWN_MESSAGES:
+        first = f"Showing {SHOWN_MESSAGES} of {len(messages)} messages in the mailbox"
     return "\n".join([first, *(f"  {shown(message)}" for message in messages[-SHOWN_MESSAGES:])])
 
 
@@ -177,9 +170,8 @@ def assert_receive(
 
     In a coroutine, use ``await otpy.testing.aio.assert_receive(...)``.
     """
-    timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.assert_receive if TIMEOUTS.is_default(timeout) else timeout
+    timeout = TIMEOUTS.chosen(in_seconds(timeout), TIMEOUTS.assert_receive)
     _check_may_wait("assert_receive", timeout)
     try:
         return process.receive(where=expected.matches, timeout=timeout)
@@ -227,9 +219,8 @@ def refute_receive(
     The default is the ini option ``otpy_refute_receive_timeout``, or 0.1 seconds, as in ExUnit.
     In a coroutine use ``await otpy.testing.aio.refute_receive``.
     """
-    timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.refute_receive if TIMEOUTS.is_default(timeout) else timeout
+    timeout = TIMEOUTS.chosen(in_seconds(timeout), TIMEOUTS.refute_receive)
     _check_may_wait("refute_receive", timeout)
     try:
         found = process.receive(where=expected.matches, timeout=timeout)

@@ -4,10 +4,9 @@ The fixture ``node`` describes the order in which a test ends.
 """
 
 import asyncio
-import contextlib
 import inspect
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import wraps
 from types import MethodType
 from typing import Any
@@ -85,7 +84,7 @@ class CaseProcess(Parking, TaskProcess):
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         (TaskProcess if sync_code() is not None else Parking).park(self, mode, deadline, seen)
 
-    @contextlib.contextmanager
+    @contextmanager
     def as_task(self) -> Generator[None]:
         """Make the running asyncio task this process while the block runs."""
         before = (self.task, self.loop)
@@ -102,12 +101,12 @@ class CaseProcess(Parking, TaskProcess):
             self.task, self.loop = before
 
 
-def _as_the_test() -> contextlib.AbstractContextManager[None]:
+def _as_the_test() -> AbstractContextManager[None]:
     """Make the running task the test's process, if this thread has one."""
     proc = THREAD.proc
     if isinstance(proc, CaseProcess) and running_task() is not None:  # None under trio
         return proc.as_task()
-    return contextlib.nullcontext()
+    return nullcontext()
 
 
 def as_the_test(fn: Any) -> Any:
@@ -190,15 +189,6 @@ class Case:
         self.end_reported = False  # whether the exit of the test's process was reported
         THREAD.proc = self.test
 
-    @contextmanager
-    def _as_runner(self) -> Generator[None]:
-        """Run the block as another process, so that what it starts outlives the test's process."""
-        before, THREAD.proc = THREAD.proc, self._runner
-        try:
-            yield
-        finally:
-            THREAD.proc = before
-
     # The functions that the fixtures of ``plugin.py`` return and describe.
 
     def _check_caller(self, what: str) -> None:
@@ -214,18 +204,20 @@ class Case:
 
     def _start_child(self, spec: ChildSpec) -> Any:
         if self._supervisor is None:
-            with self._as_runner():
-                self._supervisor = supervisor.start_link(
-                    [], strategy="one_for_one", max_restarts=MANY_RESTARTS
-                )
+            # Another process starts the supervisor, so that it outlives the test's process.
+            before, THREAD.proc = THREAD.proc, self._runner
+            try:
+                self._supervisor = supervisor.start_link([], max_restarts=MANY_RESTARTS)
+            finally:
+                THREAD.proc = before
         try:
             return supervisor.start_child(self._supervisor, spec)
-        except AlreadyStarted as failed:
-            if not any(row.id == spec.id for row in supervisor.which_children(self._supervisor)):
+        except (AlreadyStarted, ChildError) as failed:
+            ids = (row.id for row in supervisor.which_children(self._supervisor))
+            if isinstance(failed, AlreadyStarted) and spec.id not in ids:
                 raise
-            raise _duplicate(spec.id) from failed
-        except ChildError as failed:
-            raise _duplicate(spec.id) from failed
+            text = f"a child with the id {shown(spec.id)} is there already; give another id="
+            raise BadChildSpec(("duplicate_child_name", spec.id), text) from failed
 
     def start_link_supervised(self, child: Any, **overrides: Any) -> Any:
         self._check_caller("start_link_supervised")
@@ -271,7 +263,10 @@ class Case:
             self._end_test(failures)
             self._stop_children(failures)
             for callback in reversed(list(self._callbacks.values())):
-                self._run(callback, failures)
+                _, ref = process.spawn_monitor(callback)
+                if not is_word(reason := _down(ref, None).reason, NORMAL):
+                    why = shown_reason(reason)
+                    failures.append(f"on_exit callback {shown(callback)} exited: {why}")
             if not self.leaves_processes:
                 failures.extend(self.processes.left_behind())
         finally:
@@ -286,7 +281,9 @@ class Case:
     def _end_test(self, failures: list[str]) -> None:
         test = self.test
         if test.alive:
-            refs = [process.monitor(pid) for pid in self._servers_of(test)]
+            linked = filter(None, map(self.node.procs.get, list(test.links or ())))
+            servers = [proc.pid for proc in linked if behaviour_of(proc).parent == test.pid]
+            refs = [process.monitor(pid) for pid in servers]
             test.end(SHUTDOWN)
             # These servers run ``terminate`` as they end, which a stop of the node would cut short.
             until = self.node.clock.now() + self.stop_timeout
@@ -295,15 +292,6 @@ class Case:
                     _down(ref, max(0.0, until - self.node.clock.now()))
         elif not is_shutdown(test.reason) and not self.end_reported:
             failures.append(self.how_it_ended())
-
-    def _servers_of(self, test: CaseProcess) -> list[Pid]:
-        """Return the servers that the test has started with a link."""
-        linked = [self.node.procs.get(pid) for pid in list(test.links or ())]
-        return [
-            proc.pid
-            for proc in linked
-            if proc is not None and behaviour_of(proc).parent == test.pid
-        ]
 
     def how_it_ended(self) -> str:
         """Return ExUnit's message for a test whose process was ended from outside."""
@@ -319,14 +307,6 @@ class Case:
         except CallTimeout:
             failures.append(f"supervisor shutdown timed out after {self.stop_timeout} s")
 
-    def _run(self, callback: Callable[[], Any], failures: list[str]) -> None:
-        _, ref = process.spawn_monitor(callback)
-        down = _down(ref, None)
-        if not is_word(down.reason, NORMAL):
-            failures.append(
-                f"on_exit callback {shown(callback)} exited: {shown_reason(down.reason)}"
-            )
-
 
 async def _linked_async(started: Awaitable[Pid]) -> Pid:
     pid = await started
@@ -337,10 +317,3 @@ async def _linked_async(started: Awaitable[Pid]) -> Pid:
 def _down(ref: Ref, timeout: float | None) -> Down:
     down: Down = process.receive(Down, where=lambda down: down.ref == ref, timeout=timeout)
     return down
-
-
-def _duplicate(child_id: Any) -> BadChildSpec:
-    return BadChildSpec(
-        ("duplicate_child_name", child_id),
-        f"a child with the id {shown(child_id)} is there already; give another id=",
-    )

@@ -3,13 +3,14 @@
 There is no reader thread. A thread that waits for an answer reads, also for other waiting threads.
 """
 
-import select
+import itertools
 import socket
 import threading
 from typing import Any
 
 from otpy._distribution.codec import decode, encode
 from otpy._system import clocks
+from otpy._system.polling import becomes_readable
 
 HEAD_BYTES = 4  # bytes, the length of what follows
 READ_BYTES = 1 << 16  # bytes that are read at once
@@ -39,7 +40,7 @@ class Channel:
         until = None if timeout is None else clocks.monotonic() + timeout
         while (frame := self._whole()) is None:
             left = None if until is None else max(0.0, until - clocks.monotonic())
-            if not self._readable(left):
+            if not becomes_readable(self.sock, left):
                 return None
             try:
                 data = self.sock.recv(READ_BYTES)
@@ -50,14 +51,7 @@ class Channel:
             self._buffer += data
         return decode(frame)
 
-    def _readable(self, timeout: float | None) -> bool:
-        poll = select.poll()  # ``select.select`` fails from 1,024 open files on
-        poll.register(self.sock, select.POLLIN)
-        return bool(poll.poll(None if timeout is None else timeout * 1000))
-
     def _whole(self) -> bytes | None:
-        if len(self._buffer) < HEAD_BYTES:
-            return None
         end = HEAD_BYTES + int.from_bytes(self._buffer[:HEAD_BYTES], "big")
         if len(self._buffer) < end:
             return None
@@ -65,17 +59,14 @@ class Channel:
         del self._buffer[:end]
         return frame
 
-    def close(self) -> None:
-        self.sock.close()
 
-
-class RequestClient:
+class RequestClient(Channel):
     """The end of a channel that asks. Frames: ``(number, *question)``, ``(number, *answer)``."""
 
-    def __init__(self, channel: Channel) -> None:
-        self.channel = channel
+    def __init__(self, sock: socket.socket) -> None:
+        super().__init__(sock)
         self._changed = threading.Condition()
-        self._numbers = 0
+        self._numbers = itertools.count(1)
         self._wanted: dict[int, Any] = {}  # an answer, or None as long as there is none
         self._reading = False
         self.ended = False  # whether no answer can come any more
@@ -83,11 +74,10 @@ class RequestClient:
     def ask(self, *question: Any) -> int:
         """Send a question and return its number. Raises ``OSError`` and ``NotSendable``."""
         with self._changed:
-            self._numbers += 1
-            number = self._numbers
+            number = next(self._numbers)
             self._wanted[number] = None
         try:
-            self.channel.send(number, *question)
+            self.send(number, *question)
         except BaseException:
             self.forget(number)
             raise
@@ -122,7 +112,7 @@ class RequestClient:
     def _read(self, timeout: float | None) -> None:
         frame, ended = None, False
         try:
-            frame = self.channel.receive(timeout)
+            frame = self.receive(timeout)
         except EOFError, OSError:
             ended = True
         finally:

@@ -15,9 +15,10 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine, Iterable
+from itertools import permutations, product
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from otpy._cluster.options import PerNode, for_each_node, full_name
 from otpy._distribution._listing import is_none
@@ -47,7 +48,6 @@ from otpy.testing._fork_server import ForkServer
 from otpy.testing._namespaces import APART, MAX_NODES, Namespaces, check_possible, host
 from otpy.testing._node_options import classes_in, packed
 
-T = TypeVar("T")
 Network = Literal["mesh", "netns"]
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
 LOOPBACK = "127.0.0.1"
@@ -120,7 +120,8 @@ class Cluster:
             )
         self.network = network or "mesh"
         self.net_ticktime = in_seconds(net_ticktime)
-        names = [f"{_short(number)}@{self._host(number)}" for number in range(1, nodes + 1)]
+        numbers = range(1, nodes + 1)
+        names = [f"{_short(n)}@{host(n) if network == 'netns' else LOOPBACK}" for n in numbers]
         self._options = self._options_of(names, options, per_node)
         classes = (kind for own in self._options.values() for kind in classes_in(own))
         needed = dict.fromkeys(kind.__module__ for kind in classes)
@@ -134,8 +135,8 @@ class Cluster:
         self._forks_are_ours = self._forks is None
         self._namespaces: Namespaces | None = None
         self._programs: dict[str, Program | None] = dict.fromkeys(names)
-        self._cuts: dict[tuple[str, str], None] = {  # (sender, receiver)
-            (other, name): None for name in names for other in self._options[name].pop("refused")
+        self._cuts = {  # (sender, receiver)
+            (other, name) for name in names for other in self._options[name].pop("refused")
         }
 
     def _options_of(
@@ -159,9 +160,6 @@ class Cluster:
             own.setdefault("net_ticktime", self.net_ticktime)
             packed(own)  # so that it raises here, and not in a thread of a drill
         return found
-
-    def _host(self, number: int) -> str:
-        return LOOPBACK if self.network == "mesh" else host(number)
 
     # The cluster as a whole.
 
@@ -193,10 +191,10 @@ class Cluster:
 
     def close(self) -> None:
         """Kill all nodes that still run. No process of the cluster is left."""
-        save_coverage_of([program for program in self._programs.values() if program is not None])
-        for program in self._programs.values():
-            if program is not None:
-                program.kill()
+        programs = list(filter(None, self._programs.values()))
+        save_coverage_of(programs)
+        for program in programs:
+            program.kill()
         if self._forks is not None and self._forks_are_ours:
             self._forks.close()
             self._forks = None
@@ -248,7 +246,7 @@ class Cluster:
     # Calls.
 
     @overload
-    def call(
+    def call[T](
         self,
         node: str,
         fn: Callable[..., Coroutine[Any, Any, T]],
@@ -257,7 +255,7 @@ class Cluster:
         green: bool = False,
     ) -> T: ...
     @overload
-    def call(
+    def call[T](
         self,
         node: str,
         fn: Callable[..., T],
@@ -278,9 +276,7 @@ class Cluster:
         ``fn`` runs on a thread, as a green process with ``green``, or as a task if it is async.
         Raises what ``erpc.call`` raises.
         """
-        return _value_of(
-            self.multicall([node], fn, *args, timeout=in_seconds(timeout), green=green)[0]
-        )
+        return _value_of(self.multicall([node], fn, *args, timeout=timeout, green=green)[0])
 
     def multicall(
         self,
@@ -328,12 +324,11 @@ class Cluster:
 
         Use it for supervision trees that wait for each other.
         """
-        timeout = in_seconds(timeout)
         chosen = self.nodes if nodes is None else nodes
         started = self.multicall(chosen, there.start_tree, children, options, timeout=timeout)
         return [_value_of(outcome) for outcome in started]
 
-    def wait_for(self, condition: Callable[[], T], timeout: Seconds = CALL_TIMEOUT) -> T:
+    def wait_for[T](self, condition: Callable[[], T], timeout: Seconds = CALL_TIMEOUT) -> T:
         """Return the first true result of ``condition``, as ``eventually`` does.
 
         Raises ``AssertionError``. Like all methods of a cluster it blocks the thread, even that of
@@ -343,25 +338,18 @@ class Cluster:
 
     def logs(self, node: str) -> str:
         """Return all that a node has printed and logged (from INFO on), over all its restarts."""
-        file = self._log(self.name(node))
+        file = self.folder / f"{self.name(node)}.log"
         return file.read_text(errors="replace") if file.exists() else ""
-
-    def _log(self, name: str) -> Path:
-        return self.folder / f"{name}.log"
 
     def story(self) -> str:
         """Return the end of every node's log, as a failed test shows it."""
         if self._folder is None or not self._folder.exists():
             return ""
-        return "\n".join(
-            "\n".join(
-                [
-                    f"----- {name} -----",
-                    *(line[:WIDEST_LINE] for line in self.logs(name).splitlines()[-SHOWN_LINES:]),
-                ]
-            )
-            for name in self._programs
-        )
+        lines: list[str] = []
+        for name in self._programs:
+            lines.append(f"----- {name} -----")
+            lines += [line[:WIDEST_LINE] for line in self.logs(name).splitlines()[-SHOWN_LINES:]]
+        return "\n".join(lines)
 
     # The network.
 
@@ -380,11 +368,8 @@ class Cluster:
             raise BadArgument(
                 f"partition{shown(sides)}: expected two sides or more, and no node twice"
             )
-        for group in groups:
-            for one in group:
-                for other in everyone:
-                    if other not in group:
-                        self._cuts[one, other] = None
+        for senders, receivers in permutations(groups, 2):
+            self._cuts.update(product(senders, receivers))
         self._apply()
 
     def cut(self, one: str, other: str) -> None:
@@ -395,7 +380,7 @@ class Cluster:
         sender, receiver = self.name(one), self.name(other)
         if sender == receiver:
             raise BadArgument(f"cut({shown(one)}, {shown(other)}): expected two nodes")
-        self._cuts[sender, receiver] = None
+        self._cuts.add((sender, receiver))
         self._apply()
 
     def heal(self, timeout: Seconds = CLUSTER_TIMEOUT) -> None:
@@ -403,42 +388,33 @@ class Cluster:
 
         Raises ``ClusterFailed`` when that takes longer than ``timeout`` seconds.
         """
-        timeout = in_seconds(timeout)
-        before, self._cuts = self._cuts, {}
-        self._apply(before)
+        self._cuts = set()
+        self._apply()
         self.whole(timeout)
 
-    def _apply(self, before: dict[tuple[str, str], None] | None = None) -> None:
-        if self._namespaces is None:
-            asked = [
-                (program, program.refuse(self._refused(program.name)))
-                for program in self._alive()
-                if program.refused != self._refused(program.name)
-            ]
-            for program, number in asked:
-                if number is not None:
-                    _value_of(program.answer(number, CLUSTER_TIMEOUT))
-            self._see(present=False, timeout=CLUSTER_TIMEOUT)
+    def _apply(self) -> None:
+        if self._namespaces is not None:
+            for program in self._alive():
+                self._cut_off(program)
             return
-        for program in self._alive():
-            self._cut_off(program, before or {})
+        for program, number in self._refuse(self._alive()):
+            if number is not None:
+                _value_of(program.answer(number, CLUSTER_TIMEOUT))
+        self._see(present=False, timeout=CLUSTER_TIMEOUT)
+
+    def _refuse(self, programs: list[Program]) -> list[tuple[Program, int | None]]:
+        """Send the current cuts to the nodes that lack them; return the questions' numbers."""
+        changed = [one for one in programs if one.refused != self._refused(one.name)]
+        return [(one, one.refuse(self._refused(one.name))) for one in changed]
 
     def _refused(self, name: str) -> list[str]:
         return sorted(one for one, other in self._cuts if other == name)
 
-    def _cut_off(self, program: Program, before: dict[tuple[str, str], None]) -> None:
-        """Apply the current cuts in a node's namespace, and undo those only in ``before``."""
+    def _cut_off(self, program: Program) -> None:
+        """Apply the current cuts in a node's namespace."""
         assert self._namespaces is not None
-        lost = [self._number(other) for one, other in self._cuts if one == program.name]
-        found = [
-            self._number(other)
-            for one, other in before
-            if one == program.name and (one, other) not in self._cuts
-        ]
-        if found:
-            self._namespaces.heal(program.pid, found)
-        if lost:
-            self._namespaces.cut(program.pid, lost)
+        lost = {self._number(other) for one, other in self._cuts if one == program.name}
+        self._namespaces.cut(self._number(program.name), program.pid, lost)
 
     def _number(self, name: str) -> int:
         return list(self._programs).index(name) + 1
@@ -489,8 +465,7 @@ class Cluster:
     def kill(self, node: str) -> None:
         """End a node at once with SIGKILL, and wait up to five seconds for the others to notice."""
         self._running(node).kill()
-        self._await_noticed(node)
-        self._gone(node)
+        self._await_gone(self.name(node))
 
     def stop(self, node: str, timeout: Seconds = CALL_TIMEOUT) -> None:
         """Stop a node gracefully: first the supervisors of ``start``, then the node itself.
@@ -498,10 +473,8 @@ class Cluster:
         Like ``kill``, it then waits until the other nodes have noticed. Raises ``ClusterFailed`` if
         the node still runs after ``timeout`` seconds, and ``BadArgument``.
         """
-        timeout = in_seconds(timeout)
-        self._running(node).stop(timeout)
-        self._await_noticed(node)
-        self._gone(node)
+        self._running(node).stop(in_seconds(timeout))
+        self._await_gone(self.name(node))
 
     def restart(self, *nodes: str) -> None:
         """Start new nodes under the names of these. A node that still runs is stopped first.
@@ -519,10 +492,10 @@ class Cluster:
                 self._gone(name)
         self._start(names)
 
-    def _await_noticed(self, node: str) -> None:
-        name = self.name(node)
+    def _await_gone(self, name: str) -> None:
         awake = [program for program in self._alive() if not program.paused]
         await_noticed(name, [one for one in awake if (name, one.name) not in self._cuts])
+        self._gone(name)
 
     def _gone(self, node: str) -> None:
         if self._namespaces is not None:
@@ -536,8 +509,7 @@ class Cluster:
         return program
 
     def _alive(self) -> list[Program]:
-        programs = self._programs.values()
-        return [program for program in programs if program is not None and not program.ended]
+        return [program for program in self._programs.values() if program and not program.ended]
 
     def _start(self, names: list[str]) -> None:
         assert self._forks is not None
@@ -549,14 +521,13 @@ class Cluster:
             for program in started:
                 program.expect("apart")
                 self._namespaces.join(self._number(program.name), program.pid)
-                self._cut_off(program, {})
+                self._cut_off(program)
                 program.channel.send("joined")
         for program in started:
             program.expect("runs")
         self.whole()
 
     def _plan(self, name: str) -> dict[str, Any]:
-        """Return the settings with which a node's OS process starts."""
         options = self._node_options(name)
         return {
             "name": name,
@@ -565,7 +536,7 @@ class Cluster:
             "refused": self._refused(name) if self._namespaces is None else [],
             "modules": self._modules,
             "unshare": self._namespaces is not None,
-            "log": str(self._log(name)),
+            "log": str(self.folder / f"{name}.log"),
             "folder": os.getcwd(),
             "environment": dict(os.environb),
             "path": sys.path,

@@ -12,6 +12,7 @@ import os
 import socket
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from otpy import erpc, gen_server, process, supervisor
@@ -36,11 +37,11 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
 from otpy.testing._assertions import eventually
 from otpy.testing._channel import Channel
-from otpy.testing._coverage import is_measured, save_coverage
 from otpy.testing._node_options import unpacked
 
 FORMAT = "%(asctime)s.%(msecs)03d [%(levelname)s] %(name)s: %(message)s"
 REFUSAL_TIMEOUT = 5.0  # seconds for the sessions with refused nodes to end
+LOG = logging.getLogger("otpy.testing")
 
 
 def prepare(plan: dict[str, Any]) -> None:
@@ -56,6 +57,25 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
         _run(channel, plan)
     finally:
         save_coverage()
+
+
+def _measurement() -> Any:
+    """Return the ``Coverage`` object that measures this OS process, or None."""
+    # Check the class, because the user's application may have a module of this name, too.
+    kind: Any = getattr(sys.modules.get("coverage"), "Coverage", None)
+    return kind.current() if hasattr(kind, "switch_context") else None
+
+
+def save_coverage() -> None:
+    """Write what coverage.py has counted so far, if it runs. It goes on counting.
+
+    coverage.py itself writes when Python exits, but a node is killed, or ends with ``os._exit``.
+    """
+    if (measurement := _measurement()) is not None:
+        try:
+            measurement.save()
+        except Exception:  # the node must end as it would without coverage.py
+            LOG.exception("coverage.py could not write the data of this node")
 
 
 def _run(channel: Channel, plan: dict[str, Any]) -> None:
@@ -74,7 +94,7 @@ def _run(channel: Channel, plan: dict[str, Any]) -> None:
     offer_default_node(node)
     try:
         with node.attached():
-            channel.send(0, "runs", is_measured())
+            channel.send(0, "runs", _measurement() is not None)
             _serve(node, channel, plan["refused"])
     finally:
         node.stop(plan["shutdown"])
@@ -197,25 +217,13 @@ def see(present: list[str], absent: list[str], timeout: float) -> list[str]:
         here = all(name in nodes for name in present)
         return here and not any(name in nodes for name in absent)
 
-    try:
+    with suppress(AssertionError):
         eventually(right, timeout)
-    except AssertionError:
-        return mesh.nodes("all")
-    if timeout > 0:
-        _learn_names([*present, mesh.node.name], timeout)
+        # Wait until the nodes have exchanged their names. ``global_.sync`` awaits paused ones too.
+        for name in [*present, mesh.node.name] if timeout > 0 else ():
+            with suppress(CallExit):  # it has ended, and the caller will notice that it is missing
+                gen_server.call(At(SERVER, name), ("sync",), timeout)
     return mesh.nodes("all")
-
-
-def _learn_names(nodes: list[str], timeout: float) -> None:
-    """Wait until the name servers of these nodes have exchanged the names that they know.
-
-    ``global_.sync`` would wait for paused nodes too.
-    """
-    for name in nodes:
-        try:
-            gen_server.call(At(SERVER, name), ("sync",), timeout)
-        except CallExit:
-            continue  # the node has ended, and the caller will notice that it is missing
 
 
 def start_tree(children: Any, flags: dict[str, Any]) -> Pid:

@@ -70,7 +70,6 @@ def _results(plan: dict[str, Any], seed: int) -> Results:
         capture_output=True,
         text=True,
         timeout=RUN_TIMEOUT,
-        check=False,
     )
     if done.returncode:
         raise AssertionError(f"the machine failed with PYTHONHASHSEED={seed}:\n{done.stderr}")

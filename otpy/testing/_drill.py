@@ -9,7 +9,7 @@
         d.settle()
         deposits.count("bank:deposits").check(failed=None, pause=5.0)
 
-This file has the operations. ``_hosts.py`` runs the nodes, ``witness.py`` has the clients, and
+This file has the operations. ``_hosts.py`` runs the nodes, ``_witness.py`` has the clients, and
 ``tally.py`` counts.
 """
 

@@ -16,8 +16,7 @@ from otpy.peer._loading import load
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
-from otpy.testing._cluster_node import start_tree
-from otpy.testing._coverage import save_coverage
+from otpy.testing._cluster_node import save_coverage, start_tree
 from otpy.testing._records import record
 
 LOG = logging.getLogger("otpy.drill")

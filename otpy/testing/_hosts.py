@@ -19,6 +19,8 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -113,7 +115,6 @@ class Hosts(Cluster):
         return self.folder / "records"
 
     def disk(self, host: Host) -> Path:
-        """Return the directory that only this host uses."""
         return self.folder / f"{host.letter}.disk{host.disks}"
 
     # Starts and ends.
@@ -121,13 +122,12 @@ class Hosts(Cluster):
     def _start(self, names: list[str]) -> None:
         """Start the process managers. They start no node yet."""
         for host in self.all:
-            manager = threading.Thread(target=self._manage, args=(host,), name="otpy-drill-host")
-            manager.daemon = True
+            manage = partial(self._manage, host)
+            manager = threading.Thread(target=manage, name="otpy-drill-host", daemon=True)
             manager.start()
             self._managers.append(manager)
 
     def close(self) -> None:
-        """Kill all nodes, and end their process managers."""
         with self._changed:
             self._closed = True
         self.bring_down(self.all, kill=True)
@@ -136,7 +136,6 @@ class Hosts(Cluster):
         super().close()
 
     def save_coverage(self) -> None:
-        """Have the nodes write the data of coverage.py, if that runs in them."""
         with self._control:
             save_coverage_of([host.program for host in self.all if host.program is not None])
 
@@ -236,7 +235,7 @@ class Hosts(Cluster):
                 program.expect("apart")
                 with self._control:
                     self._namespaces.join(self._number(host.slot), program.pid)
-                    self._cut_off(program, {})
+                    self._cut_off(program)
                 program.channel.send("joined")
             program.expect("runs")
         except (ClusterFailed, OSError) as error:
@@ -294,27 +293,24 @@ class Hosts(Cluster):
 
     def isolate(self, hosts: Sequence[Host]) -> None:
         """Cut these hosts off from the others, in place of all earlier cuts."""
-        pairs = [
-            (one.slot, other.slot) for one in hosts for other in self.all if other not in hosts
-        ]
+        inside = [host.slot for host in hosts]
+        outside = [host.slot for host in self.all if host not in hosts]
         with self._control:
-            before = self._cuts
-            self._cuts = dict.fromkeys([*pairs, *((other, one) for one, other in pairs)])
-            self._apply(before)
+            self._cuts = {*product(inside, outside), *product(outside, inside)}
+            self._apply()
 
-    def _apply(self, before: dict[tuple[str, str], None] | None = None) -> None:
+    def _apply(self) -> None:
         """Apply the cuts to the nodes that are up. Any of them may end meanwhile."""
         programs = [host.program for host in self.all if host.program is not None and host.up]
         if self._namespaces is not None:
             for program in programs:
                 try:
-                    self._cut_off(program, before or {})
+                    self._cut_off(program)
                 except OSError:
                     if not program.ended:
                         raise
             return
-        changed = [one for one in programs if one.refused != self._refused(one.name)]
-        for program, asked in [(one, one.refuse(self._refused(one.name))) for one in changed]:
+        for program, asked in self._refuse(programs):
             program.answer(asked, CLUSTER_TIMEOUT)
 
     def _refused(self, name: str) -> list[str]:
@@ -365,21 +361,14 @@ class Hosts(Cluster):
             variables["OTPY_DIRECTORY"] = str(options["directory"])
             variables["OTPY_HOST"] = host.slot.partition("@")[2]
         return subprocess.run(
-            command,
-            env=variables,
-            capture_output=True,
-            text=True,
-            timeout=OTPY_TIMEOUT,
-            check=False,
+            command, env=variables, capture_output=True, text=True, timeout=OTPY_TIMEOUT
         )
 
     def problems(self) -> list[str]:
         """Run ``otpy ls``; return the problems that it shows, or its complaint."""
         running = [host for host in self.all if host.up]
         apart = [one for one in running if is_none(self._given_options(one.slot).get("cluster"))]
-        if not apart:
-            return self._problems_on(None)
-        return [problem for host in apart for problem in self._problems_on(host)]
+        return [problem for host in apart or [None] for problem in self._problems_on(host)]
 
     def _problems_on(self, host: Host | None) -> list[str]:
         done = self.otpy("ls", "--json", "--timeout", str(LS_TIMEOUT), on=host)

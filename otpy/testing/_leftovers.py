@@ -60,7 +60,11 @@ class Processes:
     def left_behind(self) -> list[str]:
         """Return the test's processes that still run, and where, as one failure or none."""
         found = _remaining(lambda: list(filter(self._is_left, list(self._node.procs.values()))))
-        return [_failure_text(found)] if found else []
+        lines = [f"  {_shown(proc)}" for proc in found[:SHOWN_PROCESSES]]
+        if len(found) > SHOWN_PROCESSES:
+            lines.append(f"  and {len(found) - SHOWN_PROCESSES} more")
+        text = "\n".join(["processes still running after the test:", *lines, ADVICE])
+        return [text] if found else []
 
     def _is_left(self, proc: Process) -> bool:
         if (
@@ -87,23 +91,13 @@ def _remaining[T](find: Callable[[], list[T]]) -> list[T]:
     return found
 
 
-def _failure_text(found: list[Process]) -> str:
-    shown = "\n".join(f"  {_shown(proc)}" for proc in found[:SHOWN_PROCESSES])
-    more = f"\n  and {len(found) - SHOWN_PROCESSES} more" if len(found) > SHOWN_PROCESSES else ""
-    return f"processes still running after the test:\n{shown}{more}\n{ADVICE}"
-
-
 def _shown(proc: Process) -> str:
+    """Describe a process, with the innermost line of user code at which it runs or waits."""
     name = f" registered as {proc.name!r}" if proc.name is not None else ""
     begun = first_function(proc)
     beginning = f", started as {begun}" if begun is not None else ""
-    return f"{proc.pid!r}{name}{beginning}, {_place(proc)}"
-
-
-def _place(proc: Process) -> str:
-    """Return where a process runs or waits: the innermost line of user code."""
-    own = next((frame for frame in frames(proc) if is_own(frame, "")), None)
-    doing = "waits" if proc.waiting else "runs"
-    if own is None:
-        return f"{doing} for messages" if proc.waiting else doing
-    return f"{doing} at {own.f_code.co_filename}:{own.f_lineno} in {own.f_code.co_name}"
+    place = "waits for messages" if proc.waiting else "runs"
+    if own := next((frame for frame in frames(proc) if is_own(frame, "")), None):
+        line = f"{own.f_code.co_filename}:{own.f_lineno} in {own.f_code.co_name}"
+        place = f"{'waits' if proc.waiting else 'runs'} at {line}"
+    return f"{proc.pid!r}{name}{beginning}, {place}"

@@ -47,7 +47,6 @@ def host(number: int) -> str:
 
 
 def hardware(number: int) -> str:
-    """Return the hardware address of the node with this number."""
     return f"02:00:00:00:00:{number:02x}"
 
 
@@ -59,10 +58,11 @@ class Namespaces:
         self.nodes = nodes
         self._cables = 0
         self._ports: dict[int, str] = {}
+        self._lost: dict[str, set[int]] = {}  # by port
         self._ip(switch, f"link add {BRIDGE} type bridge", f"link set {BRIDGE} up")
 
     def join(self, number: int, pid: int) -> None:
-        """Connect the namespace of a node's process, which replaces the node's earlier one."""
+        """Connect a node's new namespace in place of its earlier one. Call ``cut`` afterwards."""
         self._cables += 1
         port = self._ports[number] = f"p{self._cables}"
         self._ip(
@@ -70,22 +70,17 @@ class Namespaces:
             f"link add {port} type veth peer name eth0 address {hardware(number)} netns {pid}",
             f"link set {port} master {BRIDGE} up",
         )
+        self._ip(pid, "link set lo up", f"addr add {host(number)}/24 dev eth0", "link set eth0 up")
+
+    def cut(self, number: int, pid: int, lost: set[int]) -> None:
+        """Drop the packets that a node's process sends to the nodes ``lost``, and no others."""
+        if self._lost.get(port := self._ports[number]) == lost:
+            return
         others = [other for other in range(1, self.nodes + 1) if other != number]
-        self._ip(
-            pid,
-            "link set lo up",
-            f"addr add {host(number)}/24 dev eth0",
-            "link set eth0 up",
-            *(_way(other, hardware(other)) for other in others),
-        )
-
-    def cut(self, pid: int, others: list[int]) -> None:
-        """Drop the packets that a node's process sends to the nodes ``others``."""
-        self._ip(pid, *(_way(other, NOBODY) for other in others))
-
-    def heal(self, pid: int, others: list[int]) -> None:
-        """Undo ``cut``."""
-        self._ip(pid, *(_way(other, hardware(other)) for other in others))
+        addresses = {host(other): NOBODY if other in lost else hardware(other) for other in others}
+        line = "neigh replace {} lladdr {} dev eth0 nud permanent"
+        self._ip(pid, *(line.format(*pair) for pair in addresses.items()))
+        self._lost[port] = lost
 
     def leave(self, number: int) -> None:
         """Remove the cable of a node that has ended, without waiting until the kernel does."""
@@ -106,10 +101,6 @@ class Namespaces:
             raise OSError(f"process {pid} has no network namespace of its own")
         command = ["nsenter", "--target", str(pid), "--net", "ip", "-batch", "-"]
         return _run(command, "\n".join(lines) + "\n")
-
-
-def _way(number: int, address: str) -> str:
-    return f"neigh replace {host(number)} lladdr {address} dev eth0 nud permanent"
 
 
 def _run(command: list[str], text: str) -> "subprocess.CompletedProcess[str]":

@@ -33,7 +33,6 @@ class Listed:
         self.directory = directory
 
     def open(self, here: Here) -> OnlyListed:
-        """Enter the node."""
         return OnlyListed(self.directory, here.entry)
 
 

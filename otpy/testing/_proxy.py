@@ -30,8 +30,7 @@ class Proxy:
         self._is_silent = self._is_cut = False
         self._sockets: set[socket.socket] = set()
         self._threads: list[threading.Thread] = []
-        self._accepting = threading.Thread(target=self._accept, name="otpy-proxy", daemon=True)
-        self._accepting.start()
+        self._accepting = _started(self._accept)
 
     def slow(self, delay: Seconds) -> None:
         """Delay all data by ``delay`` seconds, in each direction."""
@@ -79,11 +78,8 @@ class Proxy:
                 near, _ = self._listener.accept()
             except OSError:
                 return  # the proxy is closed
-            thread = threading.Thread(
-                target=self._serve, args=(near,), name="otpy-proxy", daemon=True
-            )
-            self._threads = [*(one for one in self._threads if one.is_alive()), thread]
-            thread.start()
+            self._threads = [one for one in self._threads if one.is_alive()]
+            self._threads.append(_started(self._serve, near))
 
     def _serve(self, near: socket.socket) -> None:
         """Forward one connection. If the server refuses it, the client's connection ends, too."""
@@ -97,10 +93,7 @@ class Proxy:
                     if self._is_cut:
                         return
                     self._sockets |= {near, far}
-                back = threading.Thread(
-                    target=self._pump, args=(far, near), name="otpy-proxy", daemon=True
-                )
-                back.start()
+                back = _started(self._pump, far, near)
                 self._pump(near, far)
                 back.join()
                 with self._changed:
@@ -126,3 +119,9 @@ class Proxy:
                 self._changed.wait_for(lambda: self._is_cut or not self._delay, self._delay)
             self._changed.wait_for(lambda: self._is_cut or not self._is_silent)
             return not self._is_cut
+
+
+def _started(function: Callable[..., None], *args: object) -> threading.Thread:
+    thread = threading.Thread(target=function, args=args, name="otpy-proxy", daemon=True)
+    thread.start()
+    return thread

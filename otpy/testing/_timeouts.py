@@ -11,9 +11,10 @@ class Timeouts:
     eventually = 5.0
     none_is_default = False  # whether ``timeout=None`` means these times
 
-    def is_default(self, timeout: object) -> bool:
-        """Return whether the ``timeout`` of an assertion about messages asks for the default."""
-        return timeout is CONFIGURED or (timeout is None and self.none_is_default)
+    def chosen(self, timeout: Any, default: float) -> Any:
+        """Return the ``timeout`` of an assertion about messages, or its default."""
+        is_default = timeout is CONFIGURED or (timeout is None and self.none_is_default)
+        return default if is_default else timeout
 
 
 TIMEOUTS = Timeouts()

@@ -49,7 +49,6 @@ class Witness:
         self._thread.start()
 
     def close(self) -> None:
-        """Stop the clients and the witness."""
         self._closed.set()
         for one in self.traffic:
             one.stop()

@@ -156,7 +156,6 @@ def _some(items: Sequence[Any]) -> str:
 def pauses_between(
     begin: float, instants: Iterable[float], end: float
 ) -> list[tuple[float, float]]:
-    """Return the intervals into which the instants divide the time from ``begin`` to ``end``."""
     return list(pairwise([begin, *sorted(at for at in instants if begin < at < end), end]))
 
 
