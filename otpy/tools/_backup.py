@@ -4,10 +4,10 @@ import argparse
 import os
 from typing import Any
 
-from otpy.tools.look.arguments import seconds
 from otpy.tools.look.errors import INTERRUPTED, MISUSED, PROBLEM, SUCCESS, CommandError
 from otpy.tools.look.finding import the_node
 from otpy.tools.look.output import complain
+from otpy.tools.parser import seconds
 
 CONNECT_TIMEOUT = 5.0  # seconds
 EXIT_CODES = "exit codes: 0 done, 1 refused or failed, 2 usage error, 3 no node was reached."
@@ -30,7 +30,6 @@ def add_commands(commands: Any) -> None:
 
 
 def run_command(options: argparse.Namespace) -> int:
-    """Run one of the two commands; return its exit code."""
     from otpy import BadArgument, NotAName, ra
 
     try:

@@ -38,7 +38,7 @@ from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.names import At
 from otpy.terms.secrets import redacted
 from otpy.tools.look.errors import INTERRUPTED, MISUSED, CommandError, Unreached
-from otpy.tools.look.text import clean, columns, pad
+from otpy.tools.look.text import clean, table
 from otpy.tools.run.target import NoTarget, find
 
 SHOWN_RUNS = 5  # next runs that "explain" lists
@@ -88,7 +88,6 @@ def add_command(commands: Any) -> None:
 
 
 def run_command(options: argparse.Namespace) -> int:
-    """Do what the options say; return the exit code."""
     try:
         if options.action == "explain":
             return _explain(options.expression, options.zone, options.days)
@@ -102,12 +101,9 @@ def run_command(options: argparse.Namespace) -> int:
             if options.action == "run":
                 return _run(requests, options.target, options.entry, options.slot)
             return _change(requests, options.target, options.action, options.entry)
-    except (NoTarget, BadArgument, BadExpression, StoreError) as error:
+    except (NoTarget, BadArgument, BadExpression, StoreError, CommandError) as error:
         _warn(str(error))
-        return MISUSED
-    except CommandError as error:
-        _warn(str(error))
-        return error.code
+        return error.code if isinstance(error, CommandError) else MISUSED
     except KeyboardInterrupt:
         return INTERRUPTED
 
@@ -219,8 +215,7 @@ def _explain(expression: str, zone: str, days: Any) -> int:
         _warn(doubt)
     at = datetime.now(UTC)
     for _ in range(SHOWN_RUNS):
-        following = read.next_after(at, place)
-        if following is None:
+        if (following := read.next_after(at, place)) is None:
             break
         at = following
         _say(f"  {_time(at.astimezone(place))}")
@@ -237,7 +232,7 @@ def _sql(target: str) -> int:
 
 
 def _list(target: str, match: str, node: str | None) -> int:
-    table = [("ENTRY", "SCHEDULE", "HEALTH", "DURATIONS", "NEXT RUN", "LAST RUN")]
+    rows = [("ENTRY", "SCHEDULE", "HEALTH", "DURATIONS", "NEXT RUN", "LAST RUN")]
     remarks: list[str] = []
     for options in crontabs(target):
         with _opened(options, node) as requests:
@@ -255,10 +250,10 @@ def _list(target: str, match: str, node: str | None) -> int:
             )
         for one in infos:
             chart, last = _chart(one.runs, now), _last(one)
-            table.append((one.name, _schedule(one), one.health, chart, _next(one), last))
+            rows.append((one.name, _schedule(one), one.health, chart, _next(one), last))
         for name, entry in crontab.items():
             remarks += [f"{name}: {one}" for one in doubts_about(entry.expression, entry.zone)]
-    _say_table(table)
+    _say_table(rows)
     for remark in remarks:
         _warn(remark)
     return 0
@@ -274,24 +269,21 @@ def _show(requests: Requests, name: str) -> int:
     if info.job is not None:
         facts.append(("job", f"{info.job}({arguments_text(info)})"))
     _say_table([*facts, ("next run", _next(info)), ("durations", _chart(info.runs, now) or "none")])
-    table = [("BEGAN", "STATE", "ATTEMPT", "TOOK", "NODE", "REASON")]
+    rows = [("BEGAN", "STATE", "ATTEMPT", "TOOK", "NODE", "REASON")]
     for run in info.runs:
         seconds = seconds_of(run, now)
         took = "" if seconds is None else f"{seconds:,.{3 if seconds < 10 else 0}f} s"
         node = (run.holder or "").partition("/")[0] if run.attempt else ""
-        table.append((_began(run, info), run.state, str(run.attempt), took, node, _reason(run)))
+        rows.append((_began(run, info), run.state, str(run.attempt), took, node, _reason(run)))
     if info.runs:
         _say("")
-        _say_table(table)
+        _say_table(rows)
     return int(info.health in UNHEALTHY)
 
 
-def _say_table(table: Sequence[Sequence[str]]) -> None:
-    cleaned = [[clean(cell) for cell in row] for row in table]
-    widths = [max(map(columns, column)) for column in zip(*cleaned, strict=True)]
-    for line in cleaned:
-        cells = [pad(cell, width) for cell, width in zip(line, [*widths[:-1], 0], strict=True)]
-        _say("  ".join(cells).rstrip())
+def _say_table(lines: Sequence[Sequence[str]]) -> None:
+    for line in table([clean(cell) for cell in lines[0]], lines[1:]):
+        _say(line)
 
 
 def _chart(runs: Sequence[SlotRow], now: datetime) -> str:

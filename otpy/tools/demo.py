@@ -9,8 +9,8 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, TextIO
 
@@ -69,17 +69,15 @@ class Timeline:
         self.out = out
         self.start = clocks.monotonic()
 
-    def show(self, members: "dict[str, Member]", text: str) -> None:
+    def show(self, members: Iterable[Member], text: str) -> None:
         """Print the time, the state of each member and a text."""
-        at = clocks.monotonic() - self.start
-        cells = [self._cell(name, member.state) for name, member in members.items()]
-        self.write(f"{at:8.3f} s  {'  '.join(cells)}  {text}")
+        cells = [self._cell(member.name, member.state) for member in members]
+        self.write(f"{clocks.monotonic() - self.start:8.3f} s  {'  '.join(cells)}  {text}")
 
     def write(self, line: str) -> None:
         """Print a line unchanged. Raises ``Unread``."""
         try:
-            self.out.write(line + "\n")
-            self.out.flush()
+            print(line, file=self.out, flush=True)
         except OSError as error:
             raise Unread(str(error)) from None
 
@@ -99,6 +97,9 @@ class Demo:
         self.cookie = secrets.token_hex(32)
         self.events: queue.SimpleQueue[dict[str, Any]] = queue.SimpleQueue()
         self.members: dict[str, Member] = {}
+
+    def show(self, text: str) -> None:
+        self.timeline.show(self.members.values(), text)
 
     def start(self, short: str) -> None:
         """Start a node. Raises ``DemoFailed`` in a bundle."""
@@ -127,8 +128,7 @@ class Demo:
         stdin = self.members[name].child.stdin
         assert stdin is not None
         try:
-            stdin.write(command + "\n")
-            stdin.flush()
+            print(command, file=stdin, flush=True)
         except OSError as error:
             raise DemoFailed(f"{name} has ended and cannot {command}: {error}") from None
 
@@ -176,20 +176,22 @@ class Demo:
 
     def play(self) -> None:
         """Run the steps: start, kill the leader, bring its node back, split, heal."""
-        show = self.timeline.show
         for short in "abc":
             self.start(short)
         everyone = list(self.members)
-        self.until(lambda: self._meshed(everyone) and self.agreed(everyone), "one leader")
-        show(self.members, "three nodes, the same child list: one leader, two standbys")
+        self._await_whole("one leader")
+        self.show("three nodes, the same child list: one leader, two standbys")
         first = str(self.members[everyone[0]].leader)
         survivors = [name for name in everyone if name != first]
         self._kill(first, survivors)
         self.start(first.split("@")[0])
-        self.members = {name: self.members[name] for name in everyone}
-        self.until(lambda: self._meshed(everyone) and self.agreed(everyone), "the node is back")
-        show(self.members, f"{first} came back, as a standby")
+        self._await_whole("the node is back")
+        self.show(f"{first} came back, as a standby")
         self._split_and_heal(everyone)
+
+    def _await_whole(self, what: str) -> float:
+        everyone = list(self.members)
+        return self.until(lambda: self._meshed(everyone) and self.agreed(everyone), what)
 
     def _meshed(self, names: list[str]) -> bool:
         return all(len(self.members[name].nodes) == len(names) - 1 for name in names)
@@ -197,7 +199,7 @@ class Demo:
     def _kill(self, victim: str, survivors: list[str]) -> None:
         before = clocks.monotonic()
         self.members[victim].child.kill()
-        self.timeline.show(self.members, f"kill -9 {victim}")
+        self.show(f"kill -9 {victim}")
         old = self.leaders(survivors)
         done = self.until(
             lambda: self.agreed(survivors) and self.leaders(survivors) != old, "a new leader"
@@ -205,30 +207,25 @@ class Demo:
         self.members[victim].child.wait()
         new = self.members[survivors[0]].leader
         took = (done - before) * 1000
-        self.timeline.show(
-            self.members, f"{new} took over; both survivors see it after {took:.1f} ms"
-        )
+        self.show(f"{new} took over; both survivors see it after {took:.1f} ms")
 
     def _split_and_heal(self, everyone: list[str]) -> None:
         a, b, c = everyone
-        show = self.timeline.show
         for one, other in ((a, c), (b, c), (c, a), (c, b)):
             self.send_command(one, f"cut {other}")
         self.until(lambda: self.agreed([a, b]) and self.agreed([c]), "a leader on either side")
-        show(self.members, "the network is split, {a, b | c}: a leader on either side")
+        self.show("the network is split, {a, b | c}: a leader on either side")
         before = clocks.monotonic()
         for one, other in ((a, c), (b, c), (c, a), (c, b)):
             self.send_command(one, f"heal {other}")
-        done = self.until(
-            lambda: self._meshed(everyone) and self.agreed(everyone), "one leader after the heal"
-        )
+        done = self._await_whole("one leader after the heal")
         took = (done - before) * 1000
         leader = self.members[a].leader
-        show(self.members, f"healed: {leader} stays, the other stands by; {took:.1f} ms")
+        self.show(f"healed: {leader} stays, the other stands by; {took:.1f} ms")
 
     def stay(self) -> None:
         """Leave the cluster running and show its changes until no node is left."""
-        self.timeline.show(self.members, "the cluster stays up; Ctrl-C stops it")
+        self.show("the cluster stays up; Ctrl-C stops it")
         for name, member in self.members.items():
             self.timeline.write(f"  {KILL_COMMAND} {member.child.pid} ends {name}")
         self.timeline.write(
@@ -241,7 +238,7 @@ class Demo:
             if now != before:
                 before = now
                 leaders = sorted({name for name, (state, _) in now.items() if state == "leader"})
-                self.timeline.show(self.members, f"leader: {', '.join(leaders) or 'none'}")
+                self.show(f"leader: {', '.join(leaders) or 'none'}")
 
     def _shown(self) -> dict[str, tuple[str, str | None]]:
         return {name: (member.state, member.leader) for name, member in self.members.items()}
@@ -250,10 +247,8 @@ class Demo:
         """End all nodes, and kill those that do not end within 10 seconds."""
         for member in self.members.values():
             if member.alive and member.child.stdin is not None:
-                try:
+                with suppress(OSError):  # the node has just ended, with a command unread
                     member.child.stdin.close()
-                except OSError:
-                    pass  # the node has just ended, with a command unread
         for member in self.members.values():
             try:
                 member.child.wait(timeout=10)

@@ -1,7 +1,7 @@
 """A node of the demo: an OS process that reports on stdout what it sees.
 
 Each line on stdout is JSON: ``{"at": seconds, "node": ..., "event": ..., ...}``, where ``at`` is
-the machine's monotonic clock. The commands on stdin are ``cut NODE``, ``heal NODE`` and ``quit``.
+the machine's monotonic clock. The commands on stdin are ``cut NODE`` and ``heal NODE``.
 The node ends when its stdin is closed, so it never outlives the demo.
 """
 
@@ -29,8 +29,7 @@ def emit(node: Node, event: str, **data: Any) -> None:
     """Write an event to stdout."""
     line = json.dumps({"at": clocks.monotonic(), "node": node.name, "event": event, **data})
     with _out:
-        sys.stdout.write(line + "\n")
-        sys.stdout.flush()
+        print(line, flush=True)
 
 
 def watch(node: Node, done: threading.Event) -> None:
@@ -50,22 +49,8 @@ def watch(node: Node, done: threading.Event) -> None:
             done.wait(POLL_INTERVAL)
 
 
-def obey(node: Node, mesh: Mesh) -> None:
-    """Carry out the commands on stdin, until ``quit`` or its end."""
-    for line in sys.stdin:
-        match line.split():
-            case ["cut", peer]:
-                mesh.cut(peer)
-            case ["heal", peer]:
-                mesh.heal(peer)
-            case ["quit"]:
-                return
-            case other:
-                emit(node, "unknown_command", words=other)
-
-
 def main(name: str, directory: str, cookie: str) -> None:
-    """Run the node ``name`` until its stdin says ``quit`` or ends."""
+    """Run the node ``name`` until its stdin ends."""
     sys.setswitchinterval(SWITCH_INTERVAL)
     done = threading.Event()
     with start_node(name, cookie=cookie, directory=directory) as node:
@@ -74,9 +59,10 @@ def main(name: str, directory: str, cookie: str) -> None:
         try:
             with node.attached():
                 supervisor.start_link([(LeaderWorker, {})], strategy="one_for_one")
-                emit(node, "up", pid=os.getpid())
                 assert isinstance(node.router, Mesh)
-                obey(node, node.router)
+                for command, peer in map(str.split, sys.stdin):
+                    change = node.router.cut if command == "cut" else node.router.heal
+                    change(peer)
         finally:
             done.set()
             watcher.join()

@@ -13,6 +13,7 @@ from otpy.terms.errors import BadArgument, OtpyError
 from otpy.terms.secrets import trimmed
 from otpy.tools.look.connecting import where_to_look
 from otpy.tools.look.errors import MISUSED, REFUSED, UNREACHED, WRONG_COOKIE
+from otpy.tools.look.output import complain
 
 INSTALL = "otpy observer needs two more packages: pip install 'otpy-actors[observer]'"
 EPILOG = """\
@@ -73,7 +74,8 @@ def _file(text: str) -> str:
 def run_command(options: argparse.Namespace) -> int:
     """Serve until Ctrl-C; return the exit code."""
     if find_spec("starlette") is None or find_spec("uvicorn") is None:
-        return _complain(INSTALL, MISUSED)
+        print(INSTALL, file=sys.stderr)
+        return MISUSED
     from otpy.observer._serving import Place, serve
 
     place = Place(
@@ -90,10 +92,9 @@ def run_command(options: argparse.Namespace) -> int:
     try:
         nodes = where_to_look(options.node, os.environ)
         serve(place, allow, _print_link, cookie=cookie_of(os.environ), **nodes)
-    except BadArgument as error:
-        return _complain(f"otpy observer: {error}", MISUSED)
     except (OtpyError, OSError) as error:
-        return _complain(f"otpy observer: {error}", UNREACHED)
+        complain("observer", str(error))
+        return MISUSED if isinstance(error, BadArgument) else UNREACHED
     finally:
         log.removeFilter(refused)
     return 0
@@ -102,22 +103,15 @@ def run_command(options: argparse.Namespace) -> int:
 class Refused(logging.Filter):
     """Replaces what the mesh logs about a wrong cookie by one line."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.logged = False
+    logged = False
 
     def filter(self, record: logging.LogRecord) -> bool:
         if REFUSED not in record.getMessage():
             return True
         if not self.logged:
             self.logged = True
-            _complain(f"otpy observer: {WRONG_COOKIE}", UNREACHED)
+            complain("observer", WRONG_COOKIE)
         return False
-
-
-def _complain(text: str, code: int) -> int:
-    print(text, file=sys.stderr)
-    return code
 
 
 def _print_link(link: str) -> None:

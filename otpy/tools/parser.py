@@ -1,4 +1,4 @@
-"""The base of the parsers of all commands."""
+"""The base of the parsers of all commands, and the numbers that they take."""
 
 import argparse
 from collections.abc import Iterable
@@ -28,3 +28,22 @@ class BaseParser(argparse.ArgumentParser):
     def fail(self, message: str) -> NoReturn:
         """Print a message that has no secrets, and end the program with exit code 2."""
         super().error(message)
+
+
+def seconds(text: str) -> float:
+    """Return a number of seconds above 0."""
+    try:
+        found = float(text)
+    except ValueError:
+        found = 0.0
+    if not 0 < found < float("inf"):
+        raise argparse.ArgumentTypeError(f"expected seconds, as in 5 or 0.5, got {text!r}")
+    return found
+
+
+def whole(text: str) -> int:
+    """Return a whole number above 0."""
+    text = text.strip()
+    if not (text.isascii() and text.isdecimal() and int(text)):
+        raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, got {text!r}")
+    return int(text)

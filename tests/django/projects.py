@@ -23,7 +23,7 @@ HERE = Path(__file__).parent
 PATH = os.pathsep.join(map(str, [HERE / "probe", HERE / "rows", ROOT]))
 PRELOAD = (
     *NODE,
-    *("otpy.aio", "otpy.asgi", "otpy.cron", "otpy.horde", "otpy.tools.run.command", "otpy.wsgi"),
+    *("otpy.aio", "otpy.asgi", "otpy.cron", "otpy.horde", "otpy.tools.run.program", "otpy.wsgi"),
     *("django.core.wsgi", "django.db.migrations", "psycopg", "pytest"),
 )
 

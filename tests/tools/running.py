@@ -10,7 +10,7 @@ from tests.helpers.terminal import Terminal
 
 COOKIE = "the cookie of this test only"
 LIBRARY = str(Path(otpy.__file__).parents[1])
-RUN = (*NODE, "otpy.tools.run.command", "otpy.tools.run.guardian")
+RUN = (*NODE, "otpy.tools.run.program", "otpy.tools.run.guardian")
 PRELOAD = (*RUN, "multiprocessing", "otpy.election")  # MODULE imports these two
 LEAD = (*RUN, "otpy.tools.run._lead")
 UNSHARE = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")  # as in a container

@@ -12,7 +12,7 @@ import threading
 import pytest
 
 from otpy.testing import eventually
-from otpy.tools.run._stack_reader import QUIET_TIME, StackReader
+from otpy.tools.run._hangs import QUIET_TIME, StackReader
 from otpy.tools.run.guardian import FAULTS, FORWARDED, StopRequests
 from otpy.tools.run.stacks import places
 from tests.tools.running import UNSHARE

@@ -4,6 +4,14 @@ Each command has a file with ``add_arguments`` and ``run``. Only ``connecting.py
 after the command line has been read.
 """
 
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:  # the mesh takes long to import, and ``otpy --help`` needs none
+    from otpy._inspection import cluster
+
+type Cluster = cluster.Cluster
+Item = dict[str, Any]  # an answer of a node, or a row in it
+
 LOOKS = {
     "ls": "the nodes of a cluster, who leads what, and their problems",
     "tree": "the supervision trees, with their restarts",

@@ -2,11 +2,12 @@
 
 import argparse
 from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
 from itertools import chain, groupby, islice
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look._progress import Progress
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look._refresh_rows import refresh_rows
 from otpy.tools.look._stored import described_key, moment, title
 from otpy.tools.look._stores import (
@@ -19,13 +20,9 @@ from otpy.tools.look._stores import (
 )
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError
 from otpy.tools.look.inspect import print_parts
-from otpy.tools.look.output import BOLD, RED, Output, complain
-from otpy.tools.look.text import clean, count, joined, plural, table
+from otpy.tools.look.output import BOLD, RED, Output, Progress, complain
+from otpy.tools.look.text import clean, count, joined, plural
 
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
-
-Item = dict[str, Any]
 ROW = "{:<23}  {:<23}  {:>8}  {}"  # fixed widths, because rows are printed as they arrive
 DESCRIPTION = """\
 List, export or delete durable servers by their keys. A node of the horde must be running.
@@ -66,7 +63,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     if options.delete and options.key is None:
         raise CommandError("--delete needs a horde, a class and a key")
     if options.export and options.key is not None:
@@ -88,17 +85,17 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
 class Keys:
     """The stored keys that a command line has chosen."""
 
-    def __init__(self, cluster: "Cluster", options: argparse.Namespace, output: Output) -> None:
+    def __init__(self, cluster: Cluster, options: argparse.Namespace, output: Output) -> None:
         self.cluster = cluster
         self.options = options
         self.output = output
         self.answers, self.classes = find_classes(cluster, options)
         if options.cls is not None:
-            self.classes = _called(options.cls, self.classes)
-
-    def _ask(self, question: str, cls: Item, **options: Any) -> Item:
-        """Ask the first node of a class. Raises ``NoAnswer``."""
-        return ask_node(self.cluster, cls["nodes"][0], question, **class_options(cls), **options)
+            names = sorted({cls["class"] for cls in self.classes})
+            if (name := full_name(options.cls, names)) is None:
+                others = f", only of {joined(names)}" if names else ""
+                raise CommandError(clean(f"the horde has no stored keys of {options.cls}{others}"))
+            self.classes = [cls for cls in self.classes if cls["class"] == name]
 
     def _pages(self) -> Iterator[list[Item]]:
         options = {"exports": self.options.export, "with_secrets": self.options.with_secrets}
@@ -117,7 +114,7 @@ class Keys:
             self.output.document(self.answers, items)
         else:
             rows = [(one["horde"], one["class"], count(one["keys"])) for one in items]
-            self.output.table(table(("HORDE", "CLASS", "KEYS"), rows, "  >", self.output.width))
+            self.output.table(("HORDE", "CLASS", "KEYS"), rows, "  >")
         return SUCCESS
 
     def list_keys(self) -> int:
@@ -143,9 +140,8 @@ class Keys:
 
     def export(self) -> int:
         """Print a line of JSON for each key, and then say what the lines lack."""
-        progress = Progress("key", count_keys(self.cluster, self.classes))
         done = unreadable = hidden = 0
-        try:
+        with closing(Progress("key", count_keys(self.cluster, self.classes))) as progress:
             progress.show(done)
             for page in self._pages():
                 progress.clear()
@@ -155,8 +151,6 @@ class Keys:
                 unreadable += sum(key["error"] is not None for key in page)
                 hidden += sum(key["lacks_secrets"] for key in page)
                 progress.show(done)
-        finally:
-            progress.clear()
         complain("keys", f"exported {plural(done, 'key')}")
         if hidden:
             complain("keys", f"hid secrets of {plural(hidden, 'key')}; --with-secrets exports them")
@@ -165,7 +159,6 @@ class Keys:
         return PROBLEM if unreadable else SUCCESS
 
     def show_or_delete(self) -> int:
-        """Print one key, or delete it."""
         deletes = self.options.delete
         keys = self._about_key("stored_delete" if deletes else "stored_key")
         if not keys:
@@ -183,19 +176,12 @@ class Keys:
         return PROBLEM if not deletes and any(key["error"] for key in keys) else SUCCESS
 
     def _about_key(self, question: str) -> list[Item]:
+        """Ask the first node of each class. Raises ``NoAnswer``."""
+        ask = partial(ask_node, self.cluster, text=self.options.key)
         return [
             key
             for cls in self.classes
-            for key in self._ask(question, cls, text=self.options.key)["items"]
+            for key in ask(cls["nodes"][0], question, **class_options(cls))["items"]
             if key["id"].startswith(cls["prefix"])
             and (cls["has_all_rows"] or key["class"] == cls["class"])
         ]
-
-
-def _called(text: str, classes: list[Item]) -> list[Item]:
-    """Return the entries of the class that a text stands for. Raises ``CommandError``."""
-    names = sorted({cls["class"] for cls in classes})
-    if (name := full_name(text, names)) is None:
-        others = f", only of {joined(names)}" if names else ""
-        raise CommandError(clean(f"the horde has no stored keys of {text}{others}"))
-    return [cls for cls in classes if cls["class"] == name]

@@ -2,25 +2,21 @@
 
 import argparse
 from collections.abc import Iterable
+from contextlib import closing
 from itertools import chain
-from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look._progress import Progress
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look._stores import count_keys, find_classes, full_name, pages
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer, unanswered
 from otpy.tools.look.eval import _asker
-from otpy.tools.look.output import RED, Output, complain
+from otpy.tools.look.output import RED, Output, Progress, complain
 from otpy.tools.look.text import clean, joined, plural
 
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
-
-Item = dict[str, Any]
 # The maximum number of failed keys, or of rows without a key, to print. JSON output has no limit.
 MAX_LISTED = 10
 
 
-def refresh_rows(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def refresh_rows(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Refresh the rows of the chosen class, and print the result."""
     horde = options.horde
     answers, stored = find_classes(cluster, options)
@@ -74,7 +70,7 @@ def _follow(steps: Iterable[Item], total: int | None) -> Item:
     searching = Progress("page", None, "Searching the table for rows without a key: ")
     searched = 0
     try:
-        try:
+        with closing(searching), closing(writing):
             writing.show(0)
             for step in steps:
                 for field in result:
@@ -85,9 +81,6 @@ def _follow(steps: Iterable[Item], total: int | None) -> Item:
                     writing.clear()
                     searching.show(searched)
                     searched += 1
-        finally:
-            writing.clear()
-            searching.clear()
     except KeyboardInterrupt:
         done = plural(result["refreshed"], "key")
         complain("keys", f"interrupted after {done}; it is safe to run the command again")

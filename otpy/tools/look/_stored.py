@@ -1,13 +1,12 @@
 """The lines about a stored key, for ``otpy inspect`` and ``otpy keys``."""
 
 from collections.abc import Iterator
-from typing import Any
 
 from otpy._system import clocks
 from otpy._system.dates import utc_time
+from otpy.tools.look import Item
 from otpy.tools.look.text import MAX_KEY_WIDTH, UNKNOWN, ago, clean, cut, period, plural, size
 
-Item = dict[str, Any]
 Part = tuple[str, str]  # a label and a text
 MAX_TASKS = 10  # of one key
 

@@ -7,10 +7,9 @@ from collections.abc import Sequence
 from typing import Any, NoReturn
 
 from otpy.tools.look import LOOKS, _keys, _tasks, eval, events, inspect, ls, names, top, trace, tree
-from otpy.tools.look.arguments import seconds
 from otpy.tools.look.errors import CLOSED, INTERRUPTED, MISUSED, CommandError
-from otpy.tools.look.output import complain, standard
-from otpy.tools.parser import BaseParser
+from otpy.tools.look.output import Output, complain
+from otpy.tools.parser import BaseParser, seconds
 
 COMMANDS: dict[str, Any] = {
     "ls": ls,
@@ -24,7 +23,6 @@ COMMANDS: dict[str, Any] = {
     "trace": trace,
     "eval": eval,
 }
-DEFAULT_TIMEOUT = 5.0  # seconds
 EPILOG = """\
 Without --node, the command uses the nodes of this user on this machine. The cookie comes
 from OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
@@ -58,8 +56,8 @@ class Parser(BaseParser):
         sys.exit(MISUSED)
 
 
-def parser_of(name: str) -> argparse.ArgumentParser:
-    module = COMMANDS[name]
+def look(name: str, words: Sequence[str]) -> int:
+    """Run a command; return its exit code."""
     parser = Parser(
         prog=f"otpy {name}",
         description=f"Show {LOOKS[name]}.",
@@ -67,25 +65,16 @@ def parser_of(name: str) -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    module.add_arguments(parser)
-    parser.add_argument("--json", action="store_true", help="print JSON, for scripts")
-    parser.add_argument(
-        "--timeout",
-        metavar="S",
-        type=seconds,
-        default=DEFAULT_TIMEOUT,
-        help="how long to wait for a node (5)",
-    )
-    parser.add_argument(
-        "--node", metavar="NAME", help="a node of another cluster, app@HOST:PORT [OTPY_NODE]"
-    )
-    return parser
-
-
-def look(name: str, words: Sequence[str]) -> int:
-    """Run a command; return its exit code."""
-    options = parser_of(name).parse_args(words)
-    output = standard(options.json)
+    COMMANDS[name].add_arguments(parser)
+    add = parser.add_argument
+    add("--json", action="store_true", help="print JSON, for scripts")
+    add("--timeout", metavar="S", type=seconds, default=5.0, help="how long to wait for a node (5)")
+    add("--node", metavar="NAME", help="a node of another cluster, app@HOST:PORT [OTPY_NODE]")
+    options = parser.parse_args(words)
+    stream: Any = sys.stdout or open(os.devnull, "w")  # noqa: SIM115 - until the program ends
+    if hasattr(stream, "reconfigure"):  # for characters that its encoding does not have
+        stream.reconfigure(errors="backslashreplace")
+    output = Output(stream, os.environ, options.json)
     try:
         from otpy.tools.look.connecting import connected  # --help does not need the mesh
 

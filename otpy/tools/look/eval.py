@@ -4,15 +4,12 @@ import argparse
 import getpass
 import socket
 import sys
-from typing import TYPE_CHECKING
 
+from otpy.tools.look import Cluster
 from otpy.tools.look.errors import PROBLEM, SUCCESS, NoAnswer, unanswered
 from otpy.tools.look.finding import the_node
 from otpy.tools.look.output import Output
 from otpy.tools.look.text import clean
-
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
 
 LAYOUT = "\n\t"  # characters that a value or traceback of several lines may have
 
@@ -27,7 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print the value as ``repr`` gives it there, or the traceback."""
     node = the_node(cluster, options.on)
     (answer,) = cluster.ask("eval", of=[node], expression=options.expression, asker=_asker())

@@ -1,41 +1,34 @@
 """``otpy events``: what has happened on the nodes, with the reasons."""
 
 import argparse
+import difflib
 import queue
 import re
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from otpy._system import clocks
 from otpy.terms.values import is_list
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, columns, pad
-
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
 
 EVENT_WAIT = 2.0  # seconds for which a node waits for its next event
 RETRY_PAUSE = 1.0  # seconds until a node that does not answer is asked again
 FIRST = ("pid", "name", "class", "supervisor", "child", "reason", "error", "text")
 LEFT_OUT = ("label",)  # keys that repeat the name of the event
 LINE = re.compile(r'\s*File "(.*?)", line (\d+), in (\S+)(?:\n.*)?', re.DOTALL)  # one stack frame
-Event = dict[str, Any]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "event", nargs="?", metavar="NAME", type=_event_name, help="only events of this name"
-    )
-    parser.add_argument(
-        "-f", "--follow", action="store_true", help="follow new events as they happen"
-    )
-    parser.add_argument(
-        "--all", action="store_true", help="show all events, even if they do not fit the screen"
-    )
+    add = parser.add_argument
+    add("event", nargs="?", metavar="NAME", type=_event_name, help="only events of this name")
+    add("-f", "--follow", action="store_true", help="follow new events as they happen")
+    add("--all", action="store_true", help="show all events, even if they do not fit the screen")
 
 
 def _event_name(text: str) -> str:
@@ -43,7 +36,7 @@ def _event_name(text: str) -> str:
     return text if "." in text else text.lower()
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print the events that the nodes have kept, the latest last."""
     answers = cluster.ask("events", event=options.event)
     found = sorted(_items(answers), key=lambda one: (one["at"], one["node"], one["number"]))
@@ -75,8 +68,6 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
 
 def _check(event: str | None) -> None:
     """Raise ``CommandError`` if otpy has no event of this name. Names with a dot are the user's."""
-    import difflib
-
     from otpy.telemetry import EVENTS
 
     if event is not None and event not in EVENTS and "." not in event:
@@ -85,13 +76,13 @@ def _check(event: str | None) -> None:
         raise CommandError(f"there is no event {clean(event)}{like}")
 
 
-def _items(answers: list[dict[str, Any]]) -> Iterator[Event]:
+def _items(answers: list[Item]) -> Iterator[Item]:
     for one in answers:
         for item in one.get("items", ()):
             yield {"node": one["node"], **item}
 
 
-def _print(one: Event, short: Short, output: Output, width: int) -> None:
+def _print(one: Item, short: Short, output: Output, width: int) -> None:
     if output.json:
         output.object(one)
         return
@@ -130,17 +121,15 @@ def _value(value: Any, short: Short) -> str:
 class Following:
     """The events that come, from all nodes at once. Each node has a thread that asks it."""
 
-    def __init__(
-        self, cluster: "Cluster", event: str | None, answers: list[dict[str, Any]]
-    ) -> None:
+    def __init__(self, cluster: Cluster, event: str | None, answers: list[Item]) -> None:
         self.cluster = cluster
         self.event = event
-        self._news: queue.SimpleQueue[Event] = queue.SimpleQueue()
-        self._followed: dict[str, None] = {}
+        self._news: queue.SimpleQueue[Item] = queue.SimpleQueue()
+        self._followed: set[str] = set()
         for one in answers:
             self._follow(one["node"], one.get("latest"), one.get("os_pid"))
 
-    def events(self) -> Iterator[Event]:
+    def events(self) -> Iterator[Item]:
         """Yield the events, without an end."""
         from otpy.tools.look.connecting import members
 
@@ -157,28 +146,24 @@ class Following:
 
     def _follow(self, node: str, latest: int | None, program: int | None) -> None:
         if node not in self._followed:
-            self._followed[node] = None
+            self._followed.add(node)
             threading.Thread(target=self._read, args=(node, latest, program), daemon=True).start()
 
     def _read(self, node: str, latest: int | None, program: int | None) -> None:
+        """Ask one node again and again. One that was started again has new numbers."""
+        timeout = EVENT_WAIT + self.cluster.timeout
         try:
-            self._ask(node, latest, program)
+            while True:
+                options = {"since": latest or 0, "event": self.event, "wait": EVENT_WAIT}
+                (one,) = self.cluster.ask("events", [node], timeout, **options)
+                if one["error"]:
+                    time.sleep(RETRY_PAUSE)
+                elif program not in (None, one["os_pid"]):
+                    latest, program = 0, one["os_pid"]
+                else:
+                    latest, program = one["latest"], one["os_pid"]
+                    for item in _items([one]):
+                        self._news.put(item)
         except BaseException:
             if self.cluster.node.state == "running":
                 raise  # otherwise the command ends
-
-    def _ask(self, node: str, latest: int | None, program: int | None) -> None:
-        """Ask one node again and again. One that was started again has new numbers."""
-        while True:
-            options = {"since": latest or 0, "event": self.event, "wait": EVENT_WAIT}
-            (one,) = self.cluster.ask(
-                "events", [node], EVENT_WAIT + self.cluster.timeout, **options
-            )
-            if one["error"]:
-                time.sleep(RETRY_PAUSE)
-            elif program not in (None, one["os_pid"]):
-                latest, program = 0, one["os_pid"]
-            else:
-                latest, program = one["latest"], one["os_pid"]
-                for item in _items([one]):
-                    self._news.put(item)

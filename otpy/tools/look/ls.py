@@ -1,16 +1,22 @@
 """``otpy ls``: the nodes, who leads what, and their problems."""
 
 import argparse
-from typing import TYPE_CHECKING, Any
 
 from otpy._inspection.merging import held_twice, lost, unconnected_pairs, unled
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look.errors import PROBLEM, SUCCESS, unanswered
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
-from otpy.tools.look.text import UNKNOWN, ago, clean, columns, count, share, size, table, uptime
-
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
+from otpy.tools.look.text import (
+    UNKNOWN,
+    ago,
+    clean,
+    columns,
+    count,
+    share,
+    size,
+    uptime,
+)
 
 HEAD = ("NODE", "STATE", "UP", "PROCS", "QUEUED", "BUSY", "MEMORY", "CRASHES/H", "LEADS")
 # The fields that a row omits in JSON, where the warnings are listed separately.
@@ -21,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add nothing: the command has the common options only."""
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print one row for each node, and then one line for each warning."""
     answers = cluster.ask("node")
     warnings = warnings_of(answers)
@@ -32,14 +38,14 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         output.document(answers, rows, warnings=warnings)
     else:
         short = Short(one["node"] for one in answers)
-        output.table(table(HEAD, [_cells(one) for one in answers], "  >>>>>>", output.width))
+        output.table(HEAD, [_cells(one) for one in answers], "  >>>>>>")
         for warning in warnings:
             # The line of a lasting problem often ends with the cause, so it is not cut.
             output.line(*_line(warning, short, output.width), whole="subject" in warning)
     return PROBLEM if warnings else SUCCESS
 
 
-def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def warnings_of(answers: list[Item]) -> list[Item]:
     """Return all warnings: what the nodes say, who is silent, and who does not see whom."""
     found = [{"node": one["node"], **warning} for one in answers for warning in one["warnings"]]
     for one in answers:
@@ -58,7 +64,7 @@ def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return found
 
 
-def _why_silent(one: dict[str, Any], answers: list[dict[str, Any]]) -> str:
+def _why_silent(one: Item, answers: list[Item]) -> str:
     """Say why a node has not answered. One that others see may only be unknown to discovery."""
     seen = any(one["node"] in (other["sees"] or ()) for other in answers)
     if seen and one["error"] == "noconnection":
@@ -69,11 +75,11 @@ def _why_silent(one: dict[str, Any], answers: list[dict[str, Any]]) -> str:
     return unanswered(one["error"])
 
 
-def _warning(node: str | None, kind: str, text: str) -> dict[str, Any]:
+def _warning(node: str | None, kind: str, text: str) -> Item:
     return {"node": node, "kind": kind, "pid": None, "name": None, "class": None, "text": text}
 
 
-def _cells(one: dict[str, Any]) -> tuple[str, ...]:
+def _cells(one: Item) -> tuple[str, ...]:
     return (
         one["node"],
         one["state"],
@@ -87,7 +93,7 @@ def _cells(one: dict[str, Any]) -> tuple[str, ...]:
     )
 
 
-def _line(warning: dict[str, Any], short: Short, width: int | None) -> tuple[str, str]:
+def _line(warning: Item, short: Short, width: int | None) -> tuple[str, str]:
     """Return the line of a warning, and its colour. It ends with the command that shows more."""
     who = short.node(warning["node"])
     more = "      otpy names" if warning["kind"] in ("no_leader", "two_holders") else ""

@@ -1,17 +1,15 @@
 """``otpy names``: who has each name, lease and election; groups, tables and others."""
 
 import argparse
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
 
 from otpy._inspection.merging import disputed, has_problem, is_led, merged_names, unconnected_pairs
 from otpy._system.dates import datetime
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look.errors import PROBLEM, SUCCESS
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
-from otpy.tools.look.text import UNKNOWN, clean, joined, period, table
-
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
+from otpy.tools.look.text import UNKNOWN, clean, joined, period
 
 HEAD = ("NAME", "KIND", "HOLDER", "SINCE", "TOKEN", "SEEN BY")
 MAX_NAMES = 1_000_000  # names that a node returns
@@ -24,7 +22,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print a row for each name and holder, and then what the nodes do not agree on."""
     cut = output.rows if not options.all else None
     answers = cluster.ask("names", match=options.pattern, most=MAX_NAMES)
@@ -35,7 +33,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         output.document(answers, items)
     elif items:
         shown = items[:cut]
-        output.table(table(HEAD, [_cells(one, short) for one in shown], "   >>", output.width))
+        output.table(HEAD, [_cells(one, short) for one in shown], "   >>")
         output.rest(len(shown), len(items))
     else:
         output.line(
@@ -47,7 +45,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     return PROBLEM if problems else SUCCESS
 
 
-def _cells(one: dict[str, Any], short: Short) -> tuple[str, ...]:
+def _cells(one: Item, short: Short) -> tuple[str, ...]:
     return (
         f"! {one['name']}" if has_problem(one) else one["name"],
         one["kind"],
@@ -58,11 +56,11 @@ def _cells(one: dict[str, Any], short: Short) -> tuple[str, ...]:
     )
 
 
-def _holder(one: dict[str, Any], short: Short) -> str:
+def _holder(one: Item, short: Short) -> str:
     return "elsewhere" if one.get("elsewhere") else short.pid(one["holder"])
 
 
-def _extent(one: dict[str, Any]) -> str:
+def _extent(one: Item) -> str:
     """Return how much belongs to a name, or when an entry of a crontab runs next."""
     if one["kind"] != "cron":
         return one["extent"] or UNKNOWN
@@ -74,7 +72,7 @@ def _extent(one: dict[str, Any]) -> str:
     return at.strftime(f"next %a %Y-%m-%d %H:%M{':%S' if at.second else ''}%z")
 
 
-def _disputed(items: list[dict[str, Any]]) -> list[str]:
+def _disputed(items: list[Item]) -> list[str]:
     """Return a sentence for each name that has not exactly one holder."""
     short_of_quorum = {
         one["name"]: f": its quorum needs {one['needed']} nodes, and has {one['connected']}"
@@ -91,20 +89,14 @@ def _disputed(items: list[dict[str, Any]]) -> list[str]:
     ]
 
 
-def _between(cluster: "Cluster", answers: list[dict[str, Any]], short: Short) -> list[str]:
-    """Return which nodes do not answer, and which do not see each other."""
-    silent = [short.node(one["node"]) for one in answers if one["error"]]
+def _between(cluster: Cluster, answers: list[Item], short: Short) -> Iterator[str]:
+    """Yield which nodes do not answer, and which do not see each other."""
+    if silent := [short.node(one["node"]) for one in answers if one["error"]]:
+        yield f"No answer from {joined(silent)}."
     well = [one["node"] for one in answers if not one["error"]]
-    pairs = unconnected_pairs(cluster.ask("node", of=well))
-    return [
-        *([f"No answer from {joined(silent)}."] if silent else []),
-        *(
-            f"{short.node(one)} and {short.node(other)} do not see each other."
-            for one, other in pairs
-        ),
-        *(
-            f"{short.node(one['node'])} cannot list its names of kind {clean(kind)}: {clean(why)}"
-            for one in answers
-            for kind, why in one.get("failed", {}).items()
-        ),
-    ]
+    for node, other in unconnected_pairs(cluster.ask("node", of=well)):
+        yield f"{short.node(node)} and {short.node(other)} do not see each other."
+    for one in answers:
+        for kind, why in one.get("failed", {}).items():
+            what = f"cannot list its names of kind {clean(kind)}"
+            yield f"{short.node(one['node'])} {what}: {clean(why)}"

@@ -12,8 +12,7 @@ import sys
 import termios
 import tty
 from collections.abc import Sequence
-from contextlib import ExitStack
-from types import FrameType
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from otpy.tools.look.text import cut
@@ -54,37 +53,31 @@ class Screen:
         os.set_blocking(self._write, False)
         before = termios.tcgetattr(self.input)
         after.callback(termios.tcsetattr, self.input, termios.TCSAFLUSH, before)
-        after.callback(self._send, END)
+        after.callback(_send, END)
         for number in ENDINGS:
-            after.callback(signal.signal, number, signal.signal(number, _end))
+            on_end = signal.signal(number, lambda number, _frame: sys.exit(128 + number))
+            after.callback(signal.signal, number, on_end)
         on_resize = signal.signal(signal.SIGWINCH, lambda _number, _frame: self.wake())
         after.callback(signal.signal, signal.SIGWINCH, on_resize)
         tty.setcbreak(self.input)  # Ctrl-C stays a signal
         mode = termios.tcgetattr(self.input)
         mode[6][termios.VSUSP] = b"\x00"  # Ctrl-Z would leave the shell in this mode
         termios.tcsetattr(self.input, termios.TCSANOW, mode)
-        self._send(BEGIN)
+        _send(BEGIN)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._after.close()
 
-    def _send(self, text: str) -> None:
-        sys.stdout.write(text)
-        sys.stdout.flush()
-
     def wake(self) -> None:
         """Let ``key`` return. Any thread may call it."""
-        try:
+        with suppress(OSError):  # it is full, so ``key`` returns anyway, or the screen is closed
             os.write(self._write, b".")
-        except OSError:
-            pass  # it is full, so ``key`` returns anyway, or the screen has been given back
 
     @property
     def size(self) -> tuple[int, int]:
         """The columns and lines that there are now."""
-        found = shutil.get_terminal_size()
-        return found.columns, found.lines
+        return shutil.get_terminal_size()
 
     def draw(self, lines: Sequence[tuple[str, str]]) -> None:
         """Show these lines, each with its style, and nothing else."""
@@ -93,7 +86,7 @@ class Screen:
             f"\x1b[{style}m{cut(text, width)}\x1b[0m" if style else cut(text, width)
             for text, style in lines[:height]
         ]
-        self._send(HOME + f"{TO_END_OF_LINE}\r\n".join(shown) + TO_END_OF_LINE + TO_END)
+        _send(HOME + f"{TO_END_OF_LINE}\r\n".join(shown) + TO_END_OF_LINE + TO_END)
 
     def key(self) -> str | None:
         """Wait for a key and return its name or character; return None after ``wake``."""
@@ -122,5 +115,5 @@ def _split(text: str) -> list[str]:
     return found
 
 
-def _end(number: int, _frame: FrameType | None) -> None:
-    sys.exit(128 + number)
+def _send(text: str) -> None:
+    print(text, end="", flush=True)

@@ -34,9 +34,7 @@ def clean(text: str, keep: str = "") -> str:
 
 def columns(text: str) -> int:
     """Return how many columns a text takes."""
-    if text.isascii():
-        return len(text)
-    return sum(_columns(one) for one in text)
+    return len(text) if text.isascii() else sum(map(_columns, text))
 
 
 def _columns(one: str) -> int:
@@ -77,12 +75,7 @@ def table(
     widths = [max(columns(row[number]) for row in cells) for number in range(len(head))]
     sides = [side == ">" for side in right.ljust(len(head))]
     widths[-1] = widths[-1] if sides[-1] else 0
-    lines = (
-        "  ".join(
-            pad(cell, width, side) for cell, width, side in zip(row, widths, sides, strict=True)
-        )
-        for row in cells
-    )
+    lines = ("  ".join(map(pad, row, widths, sides, strict=True)) for row in cells)
     return [cut(line.rstrip(), most) for line in lines]
 
 
@@ -136,9 +129,8 @@ def size(number: float | None) -> str:
     unit = 0
     while number >= 999.5 and unit < len(UNITS) - 1:
         number, unit = number / 1000, unit + 1
-    return (
-        f"{number:.1f} {UNITS[unit]}" if unit > 2 and number < 10 else f"{number:.0f} {UNITS[unit]}"
-    )
+    decimals = 1 if unit > 2 and number < 10 else 0
+    return f"{number:.{decimals}f} {UNITS[unit]}"
 
 
 def period(seconds: float | None) -> str:

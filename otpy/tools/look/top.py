@@ -5,12 +5,14 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from otpy._inspection.merging import merged_processes
 from otpy._system import clocks
 from otpy._system.terminal import HAS_FULL_SCREEN
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Found, Short, the_node
 from otpy.tools.look.inspect import LABEL_WIDTH, described_process, details
@@ -19,7 +21,6 @@ from otpy.tools.look.text import called, change, clean, count, pad, plural, rate
 from otpy.tools.look.tree import doing, os_process
 
 if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
     from otpy.tools.look.screen import Screen
 
 COLUMNS = {  # the heads, and by which column the nodes sort
@@ -39,7 +40,6 @@ MAX_ROWS = 1_000  # rows that a pipe gets without --all
 ALL_TIMEOUT = 60.0  # seconds for --all, because a node may have 100,000 processes
 SELECTED = "7"  # reversed
 KEYS = "/ filter   < > sort   space pause   enter inspect   q quit"
-Row = dict[str, Any]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -48,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--all", action="store_true", help="with --once, all processes")
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Show the processes until ``q``, or once if this is no terminal."""
     of = None if options.on is None else [the_node(cluster, options.on)]
     if output.json:
@@ -58,11 +58,8 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         return _once(cluster, of, options.all, output)
     from otpy.tools.look.screen import Screen
 
-    try:
-        with Screen() as screen:
-            Top(cluster, of, screen).run()
-    except KeyboardInterrupt:
-        pass
+    with suppress(KeyboardInterrupt), Screen() as screen:
+        Top(cluster, of, screen).run()
     return SUCCESS
 
 
@@ -70,10 +67,8 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
 class Snapshot:
     """The processes of all nodes at one time, the first ones of the chosen order."""
 
-    answers: list[Row]
-    rows: list[Row]
-    sort: str
-    match: str
+    answers: list[Item]
+    rows: list[Item]
 
     @property
     def total(self) -> int:
@@ -81,7 +76,7 @@ class Snapshot:
         return self._sum("matching")
 
     @property
-    def silent(self) -> list[Row]:
+    def silent(self) -> list[Item]:
         """The answers of nodes that have none."""
         return [one for one in self.answers if one["error"]]
 
@@ -98,7 +93,7 @@ class Snapshot:
 
 
 def take(
-    cluster: "Cluster",
+    cluster: Cluster,
     of: Sequence[str] | None,
     most: int | None,
     sort: str = "busy_ratio",
@@ -107,10 +102,10 @@ def take(
 ) -> Snapshot:
     """Ask the nodes for their first processes, and choose the first of all."""
     answers = cluster.ask("processes", of=of, timeout=timeout, sort=sort, most=most, match=match)
-    return Snapshot(answers, merged_processes(answers, sort, most), sort, match)
+    return Snapshot(answers, merged_processes(answers, sort, most))
 
 
-def cells(row: Row, short: Short) -> tuple[str, ...]:
+def cells(row: Item, short: Short) -> tuple[str, ...]:
     line = "" if row["line"] is None else f"  {row['line'].partition(' ')[0]}"
     return (
         short.pid(row["pid"]),
@@ -125,22 +120,19 @@ def cells(row: Row, short: Short) -> tuple[str, ...]:
 
 
 def silence(snapshot: Snapshot, short: Short) -> list[str]:
-    """Return a line for each node that does not answer."""
     return [f"! {short.node(one['node'])} {unanswered(one['error'])}" for one in snapshot.silent]
 
 
-def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: int) -> Snapshot:
+def _take_once(cluster: Cluster, of: Sequence[str] | None, all: bool, most: int) -> Snapshot:
     """Take a snapshot of all processes, or of the first ``most``."""
-    if all:
-        return take(cluster, of, None, timeout=ALL_TIMEOUT)
-    return take(cluster, of, most)
+    return take(cluster, of, None, timeout=ALL_TIMEOUT) if all else take(cluster, of, most)
 
 
-def _once(cluster: "Cluster", of: Sequence[str] | None, all: bool, output: Output) -> int:
+def _once(cluster: Cluster, of: Sequence[str] | None, all: bool, output: Output) -> int:
     snapshot = _take_once(cluster, of, all, output.rows or MAX_ROWS)
     short = Short(cluster.known)
     output.line(snapshot.headline())
-    output.table(table(HEAD, [cells(row, short) for row in snapshot.rows], SIDES, output.width))
+    output.table(HEAD, [cells(row, short) for row in snapshot.rows], SIDES)
     output.rest(len(snapshot.rows), snapshot.total)
     for text in silence(snapshot, short):
         output.line(text, RED)
@@ -148,7 +140,7 @@ def _once(cluster: "Cluster", of: Sequence[str] | None, all: bool, output: Outpu
 
 
 def _stream(
-    cluster: "Cluster", of: Sequence[str] | None, options: argparse.Namespace, output: Output
+    cluster: Cluster, of: Sequence[str] | None, options: argparse.Namespace, output: Output
 ) -> int:
     """Print an object for each process, and for each node that does not answer, again and again."""
     while True:
@@ -165,7 +157,7 @@ def _stream(
 class Top:
     """The live list. The main thread handles the keys, another one asks the nodes."""
 
-    def __init__(self, cluster: "Cluster", of: Sequence[str] | None, screen: "Screen") -> None:
+    def __init__(self, cluster: Cluster, of: Sequence[str] | None, screen: "Screen") -> None:
         self.cluster = cluster
         self.of = of
         self.screen = screen
@@ -174,7 +166,7 @@ class Top:
         self.typing = False
         self.held = False
         self.selected = 0
-        self.inspected: Row | None = None  # the process that is shown instead of the list
+        self.inspected: Item | None = None  # the process that is shown instead of the list
         self.snapshot: Snapshot | None = None
         self.parts: list[tuple[str, str]] = []  # the sections about the inspected process
         self._error: BaseException | None = None
@@ -182,7 +174,6 @@ class Top:
         self._ended = False
 
     def run(self) -> None:
-        """Show the list until the user quits."""
         thread = threading.Thread(target=self._refresh, name="otpy-top", daemon=True)
         thread.start()
         try:
@@ -287,12 +278,11 @@ class Top:
         """Return how many rows fit on the screen."""
         return max(1, self.screen.size[1] - 4)
 
-    def _rows(self) -> list[Row]:
+    def _rows(self) -> list[Item]:
         """Return the processes that are on the screen."""
-        snapshot = self.snapshot
-        return (
-            [] if snapshot is None else snapshot.rows[: max(0, self._room() - len(snapshot.silent))]
-        )
+        if (snapshot := self.snapshot) is None:
+            return []
+        return snapshot.rows[: max(0, self._room() - len(snapshot.silent))]
 
     def _page(self) -> list[tuple[str, str]]:
         """Return the lines of the screen with their styles."""
@@ -310,23 +300,23 @@ class Top:
         titles, *rows = table(HEAD, [cells(row, short) for row in self._rows()], SIDES, width)
         column = next(head for head, key in COLUMNS.items() if key == self.sort)
         order = f"sorted by {column}, {'held' if self.held else f'every {REFRESH_INTERVAL:.0f} s'}"
-        chosen = min(self.selected, len(rows) - 1)
+        styled = [(row, "") for row in rows]
+        if rows:
+            chosen = min(self.selected, len(rows) - 1)
+            styled[chosen] = pad(rows[chosen], width), SELECTED
         return [
             (f"{snapshot.headline()}    {order}", ""),
             *((text, RED) for text in silence(snapshot, short)),
             (titles, BOLD),
-            *(
-                (pad(row, width), SELECTED) if at == chosen else (row, "")
-                for at, row in enumerate(rows)
-            ),
-            *self._foot(snapshot, len(rows)),
+            *styled,
+            self._foot(snapshot, len(rows)),
         ]
 
-    def _foot(self, snapshot: Snapshot, shown: int) -> list[tuple[str, str]]:
-        """Return the last lines: the filter, what is cut off, and the keys."""
+    def _foot(self, snapshot: Snapshot, shown: int) -> tuple[str, str]:
+        """Return the last line: the filter, what is cut off, and the keys."""
         if self.typing:
-            return [(f"filter: {self.match}_", BOLD)]
+            return f"filter: {self.match}_", BOLD
         number = f"{shown:,} of {snapshot.total:,}"
         if self.match:
             number += f" with {self.match!r}, escape shows all"
-        return [(f"{number}   {KEYS}", DIM)]
+        return f"{number}   {KEYS}", DIM

@@ -2,17 +2,14 @@
 
 import argparse
 import sys
-from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from contextlib import closing, suppress
 
-from otpy.tools.look.arguments import whole
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look.errors import ERRORS, PROBLEM, SUCCESS, CommandError
 from otpy.tools.look.finding import Short, the_process
 from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, duration, pad, plural
-
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
+from otpy.tools.parser import whole
 
 MAX_EVENTS = 100  # events
 MAX_EVENTS_PER_SECOND = 20  # events in a second
@@ -20,14 +17,11 @@ MESSAGE_WIDTH = 40  # columns
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("process", metavar="PROCESS", help="b.40, or a name or class")
-    parser.add_argument(
-        "--match", metavar="TEXT", default="", help="only messages that contain this string"
-    )
-    parser.add_argument(
-        "-n", metavar="N", type=whole, default=MAX_EVENTS, help=f"events to show ({MAX_EVENTS})"
-    )
-    parser.add_argument(
+    add = parser.add_argument
+    add("process", metavar="PROCESS", help="b.40, or a name or class")
+    add("--match", metavar="TEXT", default="", help="only messages that contain this string")
+    add("-n", metavar="N", type=whole, default=MAX_EVENTS, help=f"events to show ({MAX_EVENTS})")
+    add(
         "--rate",
         metavar="N",
         type=whole,
@@ -36,7 +30,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print the events of the process until the trace ends, and then why it has ended."""
     found = the_process(cluster, options.process)
     if found.row is None:
@@ -46,24 +40,22 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     short = Short(cluster.known)
     if output.terminal:
         print(f"traces {short.pid(found.pid)} until Ctrl-C", file=sys.stderr)
-    limits: dict[str, Any] = {"most": options.n, "rate": options.rate, "match": options.match}
+    limits: Item = {"most": options.n, "rate": options.rate, "match": options.match}
     shown = 0
-    end: dict[str, Any] = {"ended": "Ctrl-C"}
-    with closing(cluster.trace(found.node, found.pid, **limits)) as events:
-        try:
-            for item in events:
-                if "ended" in item:
-                    end = item
-                    break
-                shown += 1
-                _print(item, short, output)
-        except KeyboardInterrupt:
-            pass
+    end: Item = {"ended": "Ctrl-C"}
+    events = cluster.trace(found.node, found.pid, **limits)
+    with closing(events), suppress(KeyboardInterrupt):
+        for item in events:
+            if "ended" in item:
+                end = item
+                break
+            shown += 1
+            _print(item, short, output)
     complain("trace", f"{plural(shown, 'event')}; {_why(end, options)}")
     return PROBLEM if end.get("error") else SUCCESS
 
 
-def _print(item: dict[str, Any], short: Short, output: Output) -> None:
+def _print(item: Item, short: Short, output: Output) -> None:
     if output.json:
         output.object(item)
         return
@@ -77,7 +69,7 @@ def _print(item: dict[str, Any], short: Short, output: Output) -> None:
     )
 
 
-def _why(end: dict[str, Any], options: argparse.Namespace) -> str:
+def _why(end: Item, options: argparse.Namespace) -> str:
     if end.get("error"):
         why = str(end["error"])
         return f"the node {ERRORS[why]}" if why in ERRORS else clean(why)

@@ -2,9 +2,8 @@
 
 import argparse
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look.arguments import whole
+from otpy.tools.look import Cluster, Item
 from otpy.tools.look.errors import PROBLEM, SUCCESS, unanswered
 from otpy.tools.look.finding import Short, node_of, the_process
 from otpy.tools.look.output import BOLD, RED, Output
@@ -20,28 +19,23 @@ from otpy.tools.look.text import (
     rate,
     size,
 )
-
-if TYPE_CHECKING:
-    from otpy._inspection.cluster import Cluster
+from otpy.tools.parser import whole
 
 Leads = Mapping[str, list[str]]  # for the pid of a leader, what it leads
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "root", nargs="?", metavar="NODE|SUPERVISOR", help="b, or b.40, or a name or class"
-    )
-    parser.add_argument(
-        "--depth", metavar="N", type=whole, help="how many levels to show; 1 is the root"
-    )
-    parser.add_argument(
+    add = parser.add_argument
+    add("root", nargs="?", metavar="NODE|SUPERVISOR", help="b, or b.40, or a name or class")
+    add("--depth", metavar="N", type=whole, help="how many levels to show; 1 is the root")
+    add(
         "--all",
         action="store_true",
         help="list each child, even if more than 10 have the same class",
     )
 
 
-def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print the trees, each below its node."""
     node = None if options.root is None else node_of(cluster, options.root)
     root = options.root if node is None else None
@@ -70,7 +64,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     return PROBLEM if any(one["error"] for one in answers) else SUCCESS
 
 
-def _leads(answers: list[dict[str, Any]]) -> Leads:
+def _leads(answers: list[Item]) -> Leads:
     """Return what each process leads, as its own node knows it."""
     found: dict[str, list[str]] = {}
     for one in answers:
@@ -82,7 +76,7 @@ def _leads(answers: list[dict[str, Any]]) -> Leads:
     return found
 
 
-def _print(items: list[dict[str, Any]], leads: Leads, output: Output) -> None:
+def _print(items: list[Item], leads: Leads, output: Output) -> None:
     lines = list(_lines(items, "", leads))
     widest = max((columns(branch) for branch, _, _ in lines), default=0)
     longest = max((len(number) for _, number, _ in lines), default=0)
@@ -90,15 +84,13 @@ def _print(items: list[dict[str, Any]], leads: Leads, output: Output) -> None:
         output.line(f"{pad(branch, widest)} {number.ljust(longest)}  {text}".rstrip())
 
 
-def _lines(
-    items: list[dict[str, Any]], before: str, leads: Leads
-) -> Iterator[tuple[str, str, str]]:
+def _lines(items: list[Item], before: str, leads: Leads) -> Iterator[tuple[str, str, str]]:
     """Yield for each process its branch of the tree, its number and what it does."""
     for position, item in enumerate(items, 1):
         last = position == len(items)
         number = "" if item["pid"] is None else f".{item['pid'].rpartition('.')[2]}"
         name = called(item) if item["class"] or item["name"] else item["id"] or "process"
-        children: list[dict[str, Any]] = item["children"] or []
+        children: list[Item] = item["children"] or []
         text = _doing(item, leads)
         if item["count"] > 1:
             name = f"{item['count']:,} × {name}"
@@ -114,7 +106,7 @@ def _lines(
         yield from _lines(children, before + ("   " if last else "│  "), leads)
 
 
-def _doing(item: dict[str, Any], leads: Leads) -> str:
+def _doing(item: Item, leads: Leads) -> str:
     """Return what a process does, and what has happened to it."""
     parts: list[str] = []
     if item.get("strategy"):
@@ -139,7 +131,7 @@ def _doing(item: dict[str, Any], leads: Leads) -> str:
     return clean("; ".join(parts))
 
 
-def os_process(item: dict[str, Any]) -> list[str]:
+def os_process(item: Item) -> list[str]:
     """Return the text for what the OS process of an isolated process uses, if it has one."""
     used = item.get("os_process")
     if used is None:
@@ -150,7 +142,7 @@ def os_process(item: dict[str, Any]) -> list[str]:
     return [f"{which}: {size(used['memory_bytes'])}, {used['cpu_seconds']:.1f} s CPU"]
 
 
-def doing(item: dict[str, Any]) -> str:
+def doing(item: Item) -> str:
     """Return what a process does, and for how long."""
     seconds = item.get("doing_seconds")
     return str(item["doing"]) + ("" if seconds is None else f" for {duration(seconds)}")

@@ -7,7 +7,6 @@ for itself, and leaves it to the node to report mistakes in them.
 import signal
 from collections.abc import Mapping, Sequence
 from itertools import pairwise, takewhile
-from typing import NamedTuple
 
 from otpy._system.signals import described, existing, stop_signals
 from otpy.terms.secrets import trimmed
@@ -15,15 +14,10 @@ from otpy.tools.parser import NO, YES
 from otpy.tools.run.pipe import STACKS
 
 
-class EarlyOptions(NamedTuple):
-    """The values of ``--forward`` and ``--once``."""
-
-    forward: frozenset[int]
-    once: bool
-
-
-def early_options(words: Sequence[str], environment: Mapping[str, str]) -> EarlyOptions:
-    """Return what the full parser will find in a valid command line."""
+def early_options(
+    words: Sequence[str], environment: Mapping[str, str]
+) -> tuple[frozenset[int], bool]:
+    """Return ``--forward`` and ``--once``, as the full parser finds them in a valid line."""
     own = [trimmed(word) for word in takewhile(lambda word: word != "--", words) if word != "\r"]
     signals: list[str] = []
     once = trimmed(environment.get("OTPY_ONCE", "")).lower() in YES
@@ -42,7 +36,7 @@ def early_options(words: Sequence[str], environment: Mapping[str, str]) -> Early
         )
     except ValueError:
         forward = frozenset[int]()
-    return EarlyOptions(forward, once)
+    return forward, once
 
 
 def signal_of(text: str) -> int:

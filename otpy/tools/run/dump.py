@@ -1,7 +1,11 @@
-"""A text about what each process of a node does: the answer to SIGUSR1."""
+"""The stacks that a program writes to stderr: at SIGUSR1, and when a fatal signal ends it."""
 
+import faulthandler
 import os
+import signal
+import sys
 from collections.abc import Iterator
+from contextlib import suppress
 
 from otpy._runtime._watch.frames import frames
 from otpy._runtime._watch.interrupt import shown_stack
@@ -43,3 +47,30 @@ def _process(proc: Process) -> Iterator[str]:
     yield f"{proc.pid!r}{name} {doing}, {queue_length(proc)} messages{started}"
     stack = [frame for frame in frames(proc) if not frame.f_code.co_filename.startswith(OTPY)]
     yield from (line.rstrip() for line in shown_stack(stack[:SHOWN_FRAMES]))
+
+
+def show_stack_at_fatal_signal(all_threads: bool) -> None:
+    """Enable ``faulthandler``, unless stderr is closed or the program handles faults itself.
+
+    A dump of all threads stops after the newest 100, and so might omit the failing thread.
+    """
+    if sys.__stderr__ is None or faulthandler.is_enabled():
+        return
+    if _has_handler(signal.SIGSEGV) or callable(signal.getsignal(signal.SIGABRT)):
+        return
+    with suppress(OSError, ValueError):  # raised if the program has closed stderr
+        faulthandler.enable(sys.__stderr__, all_threads=all_threads)
+
+
+def _has_handler(number: int) -> bool:
+    """Return whether a signal has a handler, including one that C code has installed.
+
+    A script may have loaded a Java VM, for example, which needs SIGSEGV for its normal work.
+    """
+    try:
+        import ctypes
+
+        prototype = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)
+        return prototype(("PyOS_getsig", ctypes.pythonapi))(number) is not None
+    except ImportError, OSError, AttributeError:  # Python has no ctypes, or is linked statically
+        return False

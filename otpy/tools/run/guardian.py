@@ -32,8 +32,7 @@ from otpy._system import clocks
 from otpy._system.journal import ERROR, INFO, is_journal, print_to_stderr
 from otpy._system.signal_states import is_suspended
 from otpy._system.terminal import discard_failing_output
-from otpy.tools.run._hangs import Countdown, Hang
-from otpy.tools.run._stack_reader import StackReader
+from otpy.tools.run._hangs import Countdown, Hang, StackReader
 from otpy.tools.run.pipe import (
     END_GRACE,
     ENDED,
@@ -98,7 +97,6 @@ class Member:
         os.kill(self.pid, signal.SIGKILL)
 
     def close(self) -> None:
-        """Close the connections to its process."""
         for connection in (self.channel, self.signals, self.stacks):
             connection.close()
 
@@ -146,6 +144,10 @@ class Guardian:
         self.handlers: dict[int, Any] = {number: signal.getsignal(number) for number in FORWARDED}
         self._listen()
 
+    @property
+    def running(self) -> list[Member]:
+        return [member for member in self.members if member.pid]
+
     def _listen(self) -> None:
         self.inbox.setblocking(False)
         self.outbox.setblocking(False)
@@ -177,7 +179,7 @@ class Guardian:
                     pipe = self._start(member)
                     if pipe is not None:
                         return pipe
-            running = [member for member in self.members if member.pid]
+            running = self.running
             if not running and all(member.due is None for member in self.members):
                 return self._finish()
             self._wait(running)
@@ -212,9 +214,8 @@ class Guardian:
             member.begin(pid, outer, signals, read)
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
             return None
-        for other in self.members:
-            if other.pid:
-                other.close()
+        for other in self.running:
+            other.close()
         for end in (outer, signals, self.inbox, self.outbox):
             end.close()
         os.close(read)
@@ -314,7 +315,9 @@ class Guardian:
             discard_failing_output(has_hung_up=True)
         for number in numbers:
             if number in self.relayed:
-                self._relay(number)
+                for member in self.running:
+                    with suppress(OSError):  # it has just ended, or is frozen and has a backlog
+                        member.channel.send(bytes([number]))
             elif number in STOPS:
                 self.asked.add(number, clocks.monotonic())
                 self.last = number
@@ -323,15 +326,8 @@ class Guardian:
             elif number == signal.SIGABRT:
                 self._abort()
             elif number != signal.SIGCHLD:
-                for member in self.members:
-                    if member.pid:
-                        os.kill(member.pid, number)
-
-    def _relay(self, number: int) -> None:
-        for member in self.members:
-            if member.pid:
-                with suppress(OSError):  # it has just ended, or is frozen and has a backlog
-                    member.channel.send(bytes([number]))
+                for member in self.running:
+                    os.kill(member.pid, number)
 
     # systemd's watchdog.
 
@@ -344,7 +340,7 @@ class Guardian:
 
     def _abort(self) -> None:
         """Say where the programs hang, and pass SIGABRT on to them."""
-        running = [member for member in self.members if member.pid]
+        running = self.running
         if silent := [member for member in running if member.hang.is_examined]:
             self.has_watchdog_fired = True  # systemd now waits for the end of the whole service
             for member in self.members:
@@ -416,7 +412,7 @@ class Guardian:
 
     def _decide(self) -> None:
         """Stop the programs, or end those that should have ended."""
-        running = [member for member in self.members if member.pid]
+        running = self.running
         asked = max([self.asked.count, *(one.heard.count - one.passed for one in running)])
         if asked > 1:
             self._end_all(self.last)

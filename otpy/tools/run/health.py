@@ -10,6 +10,7 @@ and its outage must not take all programs out of service at once. ``/problemz`` 
 import threading
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from otpy._inspection.overview import leads
 from otpy._runtime._watch.interrupt import frames_of
@@ -30,29 +31,21 @@ SHOWN_NAMES = 10  # names in the status for systemd
 MAX_SCRAPES = MAX_CONNECTIONS // 2  # scrapes at once, so that slow ones leave room for probes
 
 
+@dataclass(eq=False)
 class Health:
     """The state of the program. ``reason`` says why it is not ready; it is empty when it is."""
 
-    def __init__(
-        self,
-        pipe: Pipe,
-        min_nodes: int,
-        silence: float = LIVENESS_TIMEOUT,
-        interval: float = PROBE_INTERVAL,
-    ) -> None:
-        """``silence`` and ``interval`` are in seconds, and others than the defaults for tests."""
-        self.pipe = pipe
-        self.min_nodes = min_nodes
-        self.silence = silence
-        self.interval = interval
-        self.started = False
-        self.counts = False  # whether somebody may ask for metrics
-        self.reason = "it starts"
-        self.node: Node | None = None
-        self._answered = float("inf")  # when the scheduler last did; it is asked from ``begin`` on
+    pipe: Pipe
+    min_nodes: int
+    silence: float = LIVENESS_TIMEOUT
+    interval: float = PROBE_INTERVAL
+    started: bool = False
+    counts: bool = False  # whether somebody may ask for metrics
+    reason: str = "it starts"
+    node: Node | None = None
+    _answered: float = float("inf")  # when the scheduler last did; it is asked from ``begin`` on
 
     def begin(self, node: Node) -> None:
-        """Watch the node from now on."""
         self.node = node
         self._answered = clocks.monotonic()
         if self.counts:
@@ -60,7 +53,6 @@ class Health:
         threading.Thread(target=self._watch, name="otpy-health", daemon=True).start()
 
     def ready(self) -> None:
-        """Report that the tree is up."""
         self.started, self.reason = True, ""
         self.pipe.notify("READY=1", self._status())
 
@@ -133,7 +125,6 @@ class Health:
 
 
 def _stuck_text(node: Node) -> str:
-    """Return where the node's kernel scheduler is stuck."""
     frames = [
         (frame.f_code.co_filename, str(frame.f_lineno), frame.f_code.co_name)
         for frame in frames_of(node.kernel.thread)

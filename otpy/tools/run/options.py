@@ -115,8 +115,6 @@ class Options(argparse.Namespace):
 
 
 def whole(least: int) -> Callable[[str], int]:
-    """Return the converter for a whole number of at least ``least``."""
-
     def convert(text: str) -> int:
         if not (text.isascii() and text.isdecimal() and int(text) >= least):
             raise ValueError(f"expected a whole number of at least {least}")
@@ -160,7 +158,6 @@ def truth_of(text: str) -> bool:
 
 
 def or_none(convert: Callable[[str], Any]) -> Callable[[str], Any]:
-    """Return a converter that also accepts "none"."""
     return lambda text: None if text.lower() == "none" else convert(text)
 
 
@@ -206,8 +203,6 @@ def folder_of(text: str) -> Path:
 
 
 def one_of(names: Sequence[str]) -> Callable[[str], str]:
-    """Return the converter for one of these words."""
-
     def convert(text: str) -> str:
         word = text.lower().replace("-", "_")
         word = SYNONYMS.get(word, word)
@@ -497,7 +492,6 @@ def parse_keywords(
 
 
 def _is_flag(word: str) -> bool:
-    """Return whether a word is a flag without a value of its own."""
     return trimmed(word).startswith("-") and "=" not in word
 
 
@@ -598,7 +592,8 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
 
 
 def _node_options(options: Options, beam: OtherNodes | None, **completed: Any) -> NodeOptions:
-    interval = options.switch_interval or _switch_interval()
+    has_own_interval = sys.getswitchinterval() != PYTHONS_SWITCH_INTERVAL  # set by the program
+    interval = options.switch_interval or (None if has_own_interval else SWITCH_INTERVAL)
     return NodeOptions.among(
         vars(options) | completed | {"beam": beam, "switch_interval": interval}
     )
@@ -643,11 +638,6 @@ def _seeking_first_nodes(options: Options, host: str) -> list[Any]:
     return strategies
 
 
-def _switch_interval() -> float | None:
-    """Return the default switch interval; None if the program has set its own."""
-    return SWITCH_INTERVAL if sys.getswitchinterval() == PYTHONS_SWITCH_INTERVAL else None
-
-
 def _runs_alone() -> bool:
     """Return True, and warn, if there is no folder in which local nodes could find each other."""
     try:
@@ -678,14 +668,10 @@ def _shared_cookie(options: Options) -> str | None:
 def _own_cookie() -> str:
     """Return the user's cookie, or a random one for a node that runs alone and cannot store any."""
     try:
-        return stored_cookie()
-    except NodeError as error:
-        LOG.warning("this node has a random cookie: %s", _for_command(error))
+        return users_cookie()
+    except BadArgument as error:
+        LOG.warning("this node has a random cookie: %s", error)
         return secrets.token_hex(32)
-
-
-def _for_command(error: NodeError) -> str:
-    return str(error).replace(GIVE_COOKIE, "set OTPY_COOKIE or OTPY_COOKIE_FILE")
 
 
 def name_of(options: Options, local: bool) -> str:
@@ -724,4 +710,5 @@ def users_cookie() -> str:
     try:
         return stored_cookie()
     except NodeError as error:
-        raise BadArgument(_for_command(error)) from None
+        text = str(error).replace(GIVE_COOKIE, "set OTPY_COOKIE or OTPY_COOKIE_FILE")
+        raise BadArgument(text) from None

@@ -2,7 +2,6 @@
 
 import faulthandler
 import os
-import select
 import signal
 import socket
 import threading
@@ -13,6 +12,7 @@ from typing import Any
 
 from otpy._system.forks import CAN_FORK
 from otpy._system.kernel import signal_at_end_of_parent
+from otpy._system.polling import becomes_readable
 from otpy._system.signals import existing, spare_signals
 from otpy.tools.run.systemd import Notifier
 
@@ -112,9 +112,7 @@ class Pipe:
 
     def receive_signal(self) -> int:
         """Wait until the guardian has got a signal of ``--forward``, and return its number."""
-        poll = select.poll()
-        poll.register(self._channel, select.POLLIN)
-        poll.poll()
+        becomes_readable(self._channel, None)
         return self._channel.recv(1)[0]
 
     def notify(self, *states: str) -> None:

@@ -84,7 +84,6 @@ class ProbeServer(ThreadingHTTPServer):
             self._silent.pop(connection, None)
 
     def close_request(self, request: Any) -> None:
-        """Close a connection, and make its room free."""
         with self._changed:
             self._silent.pop(request, None)
             self._open.discard(request)
@@ -98,8 +97,6 @@ class ProbeServer(ThreadingHTTPServer):
 
 
 class _Request(BaseHTTPRequestHandler):
-    """Answers one request."""
-
     def do_GET(self) -> None:
         server = self.server
         assert isinstance(server, ProbeServer)

@@ -49,9 +49,8 @@ from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, is_shutdown
 from otpy.terms.texts import text_of
-from otpy.tools.run._fatal_signals import show_stack_at_fatal_signal
 from otpy.tools.run._log import Log, stderr_handler
-from otpy.tools.run.dump import write_dump
+from otpy.tools.run.dump import show_stack_at_fatal_signal, write_dump
 from otpy.tools.run.exit_report import (
     SHOWN_PROCESSES,
     Causes,
@@ -61,7 +60,15 @@ from otpy.tools.run.exit_report import (
 )
 from otpy.tools.run.health import Health, serve
 from otpy.tools.run.log_formats import escaped
-from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
+from otpy.tools.run.options import (
+    Options,
+    for_node,
+    level_of,
+    misspelt,
+    node_arguments,
+    parse,
+    unusual_paths,
+)
 from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, ORPHANED, Pipe
 from otpy.tools.run.target import NoTarget, checked, find, find_beam, start
 
@@ -157,7 +164,6 @@ class Program(Host):
         return self._wait()
 
     def warnings(self) -> list[str]:
-        """Return the warnings about the options and variables."""
         return [*misspelt(os.environ), *unusual_paths(self.options)]
 
     def load(self, tree: Any) -> Any:
@@ -418,17 +424,15 @@ class Program(Host):
         late = [text for pid, text in self.late.items() if pid not in deadline.killed]
         texts = [one_line(text) for text in deadline.losses]
         if late or (over and not texts):
-            what = ", ".join(late[:SHOWN_PROCESSES]) or self._unnamed()
+            target = self.options.target
+            unnamed = f"the node of {target}" if self.up else f"{target}, which was still starting"
+            what = ", ".join(late[:SHOWN_PROCESSES]) or unnamed
             verb = "killed" if self.are_late_killable else "gave up"
             texts.insert(0, f"{verb} after {self.shutdown:g} s: {what}")
         if self.orphan is not None:
             cause = f"stopped by --exit-on-orphan: {one_line(self.orphan)}"
             return self._say(ORPHANED, "; ".join([cause, *texts]))
         return self._say(LATE, "; ".join(texts)) if texts else 0
-
-    def _unnamed(self) -> str:
-        target = self.options.target
-        return f"the node of {target}" if self.up else f"{target}, which was still starting"
 
     def _end_late(self, done: threading.Event) -> None:
         """End the program if something else keeps it from its end."""
@@ -439,6 +443,12 @@ class Program(Host):
             self.late = self._still_running(self.node)
         self.exits_at_once = True
         self._say_late(over=True)
+
+
+def run_command(words: list[str], pipe: Pipe) -> int:
+    """Run the tree that the command line names; return the exit code."""
+    options = for_node(parse(words, os.environ), pipe.node)
+    return Program(options, pipe).run(options.target)
 
 
 def _stop_application(node: Node, app: str) -> None:

@@ -3,6 +3,7 @@
 import os
 import socket
 from collections.abc import MutableMapping
+from contextlib import suppress
 
 
 class Notifier:
@@ -26,9 +27,5 @@ class Notifier:
         address = self._address
         if address.startswith("@"):  # an abstract socket
             address = "\0" + address[1:]
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
-            try:
-                channel.connect(address)
-                channel.sendall("\n".join(states).encode())
-            except OSError:
-                pass
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel, suppress(OSError):
+            channel.sendto("\n".join(states).encode(), address)

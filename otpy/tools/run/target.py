@@ -4,6 +4,7 @@ import importlib
 import inspect
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
@@ -12,7 +13,7 @@ from otpy import application, supervisor
 from otpy._runtime.signatures import signature
 from otpy.application import Application, ApplicationSpec
 from otpy.application._spec import find as find_application
-from otpy.application._spec import name_of_class
+from otpy.application._spec import is_sequence, name_of_class
 from otpy.supervisor import Supervisor
 from otpy.terms.errors import ApplicationError, OtpyError
 from otpy.terms.pid import Pid
@@ -38,8 +39,10 @@ def find(target: str) -> Any:
     A name without a module is that of an application. An exception that the module raises is not
     caught.
     """
-    if ":" not in target and (spec := _application(target)) is not None:
-        return spec
+    if ":" not in target:
+        _look_here()
+        with suppress(ApplicationError):
+            return find_application(target, [])
     return checked(_part(*_loaded(target)), target)
 
 
@@ -48,15 +51,6 @@ def checked(found: Any, target: str) -> Any:
     if not _is_tree(found) and not _is_maker(found):
         raise NoTarget(f"{target} is {shown(found, 60)}; {EXPECTED}")
     return found
-
-
-def _application(name: str) -> ApplicationSpec | None:
-    """Return the application that ``pyproject.toml`` or an installed package has by this name."""
-    _look_here()
-    try:
-        return find_application(name, [])
-    except ApplicationError:
-        return None
 
 
 def _look_here() -> str:
@@ -152,19 +146,21 @@ def start(target: Any, name: str, flags: dict[str, Any], pyproject: bool = True)
 
     Raises what the start raises, and ``NoTarget`` if the function returned something else.
     """
-    if isinstance(target, ApplicationSpec):
-        _refuse(flags, target.name)
-        return _start_application(target)
-    tree = target() if _is_maker(target) and not _is_tree(target) else target
-    if not _is_tree(tree):
+    tree: Any = target() if _is_maker(target) else target
+    if is_sequence(tree):
+        return supervisor.start_link(list(tree), **flags)
+    if not (_is_tree(tree) or isinstance(target, ApplicationSpec)):
         raise NoTarget(f"{name}() returned {shown(tree, 60)}; {EXPECTED}")
-    if isinstance(tree, type) and issubclass(tree, Application):
-        _refuse(flags, tree.__name__)
-        return _start_application(_spec_of(tree, pyproject))
-    if isinstance(tree, type):
-        _refuse(flags, tree.__name__)
+    if flags:
+        options = ", ".join(f"--{flag.replace('_', '-')}" for flag in flags)
+        owner = tree.__name__ if isinstance(tree, type) else tree.name
+        raise NoTarget(f"{options}: only for a list of children; {owner} sets it itself")
+    if isinstance(tree, type) and not issubclass(tree, Application):
         return supervisor.start_link(tree)
-    return supervisor.start_link(list(tree), **flags)
+    spec = tree if isinstance(tree, ApplicationSpec) else _spec_of(tree, pyproject)
+    application.load(spec)
+    application.ensure_all_started(spec.name, "permanent")
+    return spec.name
 
 
 def _spec_of(module: type[Application], pyproject: bool) -> ApplicationSpec:
@@ -173,15 +169,3 @@ def _spec_of(module: type[Application], pyproject: bool) -> ApplicationSpec:
     if name is None:
         return ApplicationSpec(module.__name__, mod=(module, None))
     return find_application(name, [])
-
-
-def _start_application(spec: ApplicationSpec) -> str:
-    application.load(spec)
-    application.ensure_all_started(spec.name, "permanent")
-    return spec.name
-
-
-def _refuse(flags: dict[str, Any], tree: str) -> None:
-    if flags:
-        options = ", ".join(f"--{flag.replace('_', '-')}" for flag in flags)
-        raise NoTarget(f"{options}: only for a list of children; {tree} sets it itself")

@@ -35,7 +35,7 @@ WEB_PORT = 8000
 KEPT = ("PATH", "PYTHON", "LANG", "LC_", "LD_", "HOME", "TMPDIR", "XDG_RUNTIME_DIR")
 PRELOAD = (
     *NODE,
-    *("otpy._joining.setting", "otpy.tools.run.command", "otpy.tools.run.guardian"),
+    *("otpy._joining.setting", "otpy.tools.run.program", "otpy.tools.run.guardian"),
     *("otpy._stores.postgres_connection", "otpy.aio", "otpy.asgi", "otpy.horde", "otpy.wsgi"),
     *("fastapi", "flask", "psycopg", "uvicorn"),
 )
