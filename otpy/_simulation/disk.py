@@ -146,7 +146,6 @@ class DiskFolder:
         return self.disk.read(f"{self.path}/{name}")
 
     def put(self, name: str, data: bytes) -> None:
-        """Write a file under a temporary name, sync it and rename it."""
         path, draft = f"{self.path}/{name}", f"{self.path}/{name}.new"
         self.disk.write(draft, data)
         self.disk.fsync(draft)

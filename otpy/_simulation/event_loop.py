@@ -190,13 +190,11 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return timers
 
     def fire(self, now: float) -> None:
-        """Queue the callbacks of the timers that are due."""
         while (timers := self.heap) and timers[0][0] <= now:
             _, _, timer, owner = heapq.heappop(timers)
             self._enqueue(timer, owner)
 
     def run_turn(self, turn: LoopCallbacks) -> None:
-        """Run the next callback of ``turn``, with this loop as the running one."""
         handle = turn.handles.popleft()
         try:
             if not handle.cancelled():
@@ -324,7 +322,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         return self._handler
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """Log an error of a callback, as asyncio does."""
         error = context.get("exception")
         rest = [f"{key}: {shown(context[key])}" for key in sorted(context) if key not in SHOWN]
         text = context.get("message") or "Unhandled exception in event loop"

@@ -160,7 +160,6 @@ def _excused(frame: FrameType | None) -> bool:
 
 
 def refuse(what: str) -> NoReturn:
-    """Raise ``NotSimulated``, with the operation, the process and the stack in its text."""
     me = current_or_none()
     who = f", asked for by {me.pid!r}" if me is not None else ""
     error = NotSimulated(

@@ -217,7 +217,6 @@ REPLACED: list[Replacement] = [
 
 
 def replace() -> None:
-    """Install the replacements, and remember the originals."""
     for owner, name, value in REPLACED:
         _BEFORE.append((owner, name, getattr(owner, name)))
         setattr(owner, name, value)

@@ -50,23 +50,7 @@ def waiting_process(what: str) -> Process:
     return me
 
 
-class _Lock:
-    """The base of both locks: a context manager."""
-
-    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        raise NotImplementedError
-
-    def release(self) -> None:
-        raise NotImplementedError
-
-    def __enter__(self) -> bool:
-        return self.acquire()
-
-    def __exit__(self, *_: object) -> None:
-        self.release()
-
-
-class SimulatedLock(_Lock):
+class SimulatedLock:
     """A ``threading.Lock()`` that was made in a simulation."""
 
     def __init__(self) -> None:
@@ -110,6 +94,11 @@ class SimulatedLock(_Lock):
         for wake in list(self._waiting.values()):
             wake(lambda: None)
 
+    __enter__ = acquire
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
     def locked(self) -> bool:
         return self._lock.locked()
 
@@ -119,7 +108,7 @@ class SimulatedLock(_Lock):
         self._waiting.clear()
 
 
-class SimulatedRLock(_Lock):
+class SimulatedRLock:
     """A ``threading.RLock()`` that was made in a simulation; a process or else a thread owns it."""
 
     def __init__(self) -> None:
@@ -143,6 +132,11 @@ class SimulatedRLock(_Lock):
         if not self._count:
             self._owner = None
             self._block.release()
+
+    __enter__ = acquire
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
 
     # Methods that ``threading.Condition`` calls.
 
@@ -186,7 +180,6 @@ class SimulatedThread(threading.Thread):
 
     @property
     def ident(self) -> int:
-        """The thread's number, from 1 on, which is unique in the simulation."""
         return self._number
 
     @property
@@ -244,7 +237,6 @@ def _identity(sandbox: Sandbox) -> int:
 
 
 def is_own(caller: FrameType) -> bool:
-    """Return whether the caller is otpy's own code."""
     return str(caller.f_globals.get("__name__")).startswith("otpy.")
 
 

@@ -64,7 +64,6 @@ class NodeClock:
         return self.now() + self._base.jumped
 
     def run_at(self, rate: float) -> None:
-        """Run at ``rate`` times the normal speed from now on."""
         self._shown, self._since = self.now(), self._base.time
         self.rate, self.skewed = rate, True
 
@@ -174,7 +173,6 @@ class SimulatedScheduler(Scheduler):
         self.sources.append(loop)
 
     def remove(self, node: Node) -> None:
-        """Remove the timers of a node that has ended."""
         self._take(node)
         del self._sources[node]
 

@@ -56,9 +56,10 @@ def place(error: BaseException) -> tuple[Any, ...]:
         traceback.walk_tb(error.__traceback__), lookup_lines=False
     )
     for frame in everything:
-        if _within(frame.filename, (OTPY,)):
+        file = Path(frame.filename)
+        if file.is_relative_to(OTPY):
             called = True
-        elif not frame.filename.startswith("<frozen") and not _within(frame.filename, LIBRARIES):
+        elif not (frame.filename.startswith("<frozen") or any(map(file.is_relative_to, LIBRARIES))):
             if called:
                 own.clear()
                 called = False
@@ -70,10 +71,6 @@ def place(error: BaseException) -> tuple[Any, ...]:
 def text(error: BaseException) -> str:
     """Return the text of an error, without the object addresses that pytest shows in assertions."""
     return ADDRESS.sub("0x", text_of(error, MAX_TRACEBACK))
-
-
-def _within(file: str, directories: tuple[str, ...]) -> bool:
-    return any(Path(file).is_relative_to(directory) for directory in directories)
 
 
 # Minimising a failing list: delta debugging (Zeller and Hildebrandt, 2002).

@@ -18,8 +18,6 @@ HELD = {"partition": "cut", "pause": "pause", "kill": "crash", "skew": "skew"}  
 FAULTS = {Pause: "pause", Busy: "pause", Crash: "crash", ClockSkew: "skew"}  # the others are cuts
 UNDOES = {"heal": "cut", "resume": "pause", "down": "pause", "up": "crash", "skew": "skew"}
 
-# The events of a simulated cluster, in order, and which leader each node saw.
-
 
 @dataclass(frozen=True, slots=True)
 class Event:
@@ -56,8 +54,6 @@ class Event:
 
 
 class History:
-    """The events of one run."""
-
     def __init__(self, clock: VirtualClock) -> None:
         self._clock = clock
         self._holders: dict[tuple[str, Any], Any] = {}

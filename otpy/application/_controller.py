@@ -256,8 +256,6 @@ def descendants(node: Node, master: Pid) -> list[Pid]:
 
 @dataclass(slots=True)
 class ControllerState:
-    """The state of the controller."""
-
     tables: Tables
     masters: dict[Pid, str] = field(default_factory=dict[Pid, str])
     kinds: dict[str, str] = field(default_factory=dict[str, str])  # starting applications' types
@@ -268,8 +266,6 @@ class ControllerState:
 
 
 class Controller(InternalServer[ControllerState], kernel=True):
-    """The application controller."""
-
     log = LOG
     title = "Application controller"
 

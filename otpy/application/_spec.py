@@ -24,8 +24,6 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 from otpy.terms.values import is_mapping, is_tuple
 
-# The specification of an application, in code or as a table of a TOML file.
-
 CALLBACKS = ("start", "start_phase", "prep_stop", "stop", "config_change")
 NAMES = ("applications", "optional_applications", "included_applications", "registered", "modules")
 GROUP = "otpy.applications"
@@ -321,8 +319,6 @@ def _of_entry(name: str, found: Any) -> ApplicationSpec:
 
 
 class Tables:
-    """A node's tables of applications."""
-
     def __init__(self) -> None:
         self.lock = RLock()
         self.loaded: dict[str, ApplicationSpec] = {}

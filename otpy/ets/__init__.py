@@ -233,7 +233,6 @@ def _form(table: Table, what: str, key: Any) -> Key:
 
 
 def _named(table: Table, what: str, error: BadArgument) -> BadArgument:
-    """Return the error of a table's rows with the name of the table."""
     return type(error)(f"ets.{what}, table {shown(table.name)}: {error}")
 
 
@@ -300,7 +299,6 @@ def _unknown(table: Table, what: str, key: Any) -> BadArgument:
 
 
 def _index(table: Table, what: str, row: Row, position: Any) -> int:
-    """Return the index in a row for a position, which counts from 1."""
     if not is_whole(position, 1) or position > len(row):
         raise BadArgument(
             f"ets.{what}, table {shown(table.name)}: position {shown(position)}; expected 1 to "
@@ -542,9 +540,9 @@ def match_object(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list
     If the pattern has a constant key, otpy reads only the rows of that key. The same holds for the
     first elements of a tuple that is the key of an ordered table.
     """
-    clause = _clause("match_object", pattern, guards)
+    made = clauses("ets.match_object", [(pattern, guards)], 2, None)
     found = readable(table, "match_object")
-    return list(filter(row_test([clause]), _candidates(found, [clause])))
+    return list(filter(row_test(made), _candidates(found, made)))
 
 
 def match(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list[list[Any]]:
@@ -552,7 +550,7 @@ def match(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list[list[A
 
     The values are in the order in which the variables occur. Arguments as in ``match_object``.
     """
-    clause = _clause("match", pattern, guards)
+    (clause,) = clauses("ets.match", [(pattern, guards)], 2, None)
     found = readable(table, "match")
     results: list[list[Any]] = []
     for row in _candidates(found, [clause]):
@@ -564,7 +562,7 @@ def match(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list[list[A
 
 def match_delete(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> None:
     """Delete the rows that match: ``ets:match_delete/2``. Arguments as in ``match_object``."""
-    _delete("match_delete", table, [_clause("match_delete", pattern, guards)])
+    _delete("match_delete", table, clauses("ets.match_delete", [(pattern, guards)], 2, None))
 
 
 def select(table: AnyTable, spec: Sequence[tuple[Pattern, Guards, CalledBack[Any]]]) -> list[Any]:
@@ -637,10 +635,6 @@ def _removed(table: Table, going: list[tuple[Key, Row]]) -> tuple[list[Key], lis
     late = table.data.remove_each(going)
     again = [] if table.data.several else late
     return late, [row for key in again for row in table.data.get(key)]
-
-
-def _clause(what: str, pattern: Any, guards: Any) -> Clause:
-    return clauses(f"ets.{what}", [(pattern, guards)], 2, None)[0]
 
 
 def _candidates(table: Table, made: Sequence[Clause]) -> list[Row]:

@@ -181,7 +181,6 @@ class Rows:
         return list(self.rows.values())
 
     def slot(self, index: int) -> list[Row]:
-        """Return the rows of the key at a position."""
         return self.get(next(islice(self.rows, index, None)))
 
     def candidates(self, patterns: Iterable[Any]) -> list[Row]:
@@ -240,7 +239,6 @@ class Rows:
         return walk
 
     def _note(self, keys: Iterable[Key]) -> None:
-        """Note keys that are about to be inserted."""
         walk, self._walk = self._walk, None
         if walk is not None:
             walk.add(keys, self.rows)

@@ -137,7 +137,6 @@ class Owners:
         self.lock = RLock()  # guards changes to ``tables`` and ``named``
 
     def owner_of(self, name: str) -> Pid | None:
-        """Return the process that owns the table with this name."""
         return None if (table := self.named.get(name)) is None else table.owner.pid
 
     def take_name(self, table: Table, name: Name) -> None:

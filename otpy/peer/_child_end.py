@@ -179,7 +179,6 @@ class ChildEnd(Conversation, Access):
     def _opened(
         self, frame: Frame, raised: BaseException | None
     ) -> tuple[Any, BaseException | None]:
-        """Return the value of an answer, or its exception."""
         kind = frame.head[0]
         if kind == ABANDONED:
             raise Abandoned

@@ -113,7 +113,6 @@ class CommandParent(Side):
             descendants.send(pid, self._stop_signal)  # a refusal is reported after the kill
 
     def _wait(self, seconds: float) -> None:
-        """Wait for a signal, and reap the children that have ended."""
         if becomes_readable(self._wakeup, seconds):
             self._wakeup.recv(4096)
         if os.getppid() != self._server:  # without the fork server, no lease is enforced

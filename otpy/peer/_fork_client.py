@@ -101,7 +101,6 @@ class ForkServer:
             self._ask(("pause", child.pid))
 
     def resume(self, child: "Forked") -> None:
-        """Let a suspended child go on. Raises ``OSError``."""
         if not child.ends_within(0.0):
             self._ask(("resume", child.pid))
 

@@ -128,8 +128,6 @@ class OomKills:
 
 
 class Server:
-    """The server with its children."""
-
     def __init__(self, control: Wire, parent: int, contains: bool) -> None:
         self.control = control
         self.parent = parent

@@ -45,7 +45,6 @@ IMPORTING = _Importing()
 
 
 def locate(_talk: Conversation, _value: Packed, name: str) -> Result:
-    """Return the file of a module and the name in its spec, as far as it has them."""
     module = sys.modules.get(name)
     file, spec = getattr(module, "__file__", None), getattr(module, "__spec__", None)
     return (), pack((file and pinned_file(file), spec and spec.name))
@@ -55,8 +54,6 @@ def locate(_talk: Conversation, _value: Packed, name: str) -> Result:
 
 
 class Modules:
-    """Loads the modules of a child."""
-
     def __init__(self, plan: dict[str, Any]) -> None:
         self._command: bytes | None = plan["command"]
         self._django = plan["django"]  # None once it is set up; its models need that

@@ -134,8 +134,6 @@ class _Stream(io.BufferedIOBase):
 
 
 class _Handler(logging.Handler):
-    """Sends records to the parent."""
-
     def __init__(self, notify: Notify) -> None:
         super().__init__()
         self._notify = notify

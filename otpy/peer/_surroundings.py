@@ -91,7 +91,6 @@ def _databases() -> dict[str, str] | None:
 
 
 def django_settings(_talk: Conversation, _value: Packed) -> Result:
-    """Return whether a test runs, ``DEBUG``, and what ``override_settings`` has set."""
     settings = present_settings()
     changed: dict[str, Any] = {}
     for name in overridden_names(settings):

@@ -1,8 +1,4 @@
-"""Assertions about messages and exits, as ExUnit has them.
-
-The expected message is given by one or more types, or by a value that it equals; ``where=`` narrows
-it down. A failure shows what was expected and what is in the mailbox.
-"""
+"""Assertions about messages and exits, as ExUnit has them, and waiting for a condition."""
 
 import inspect
 import time
@@ -21,8 +17,6 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_a, same
 from otpy.testing._timeouts import CONFIGURED as CONFIGURED
 from otpy.testing._timeouts import TIMEOUTS as TIMEOUTS
-
-# Waiting for a condition.
 
 FIRST_PAUSE = 0.001  # seconds between two probes, at first
 LAST_PAUSE = 0.02  # seconds between two probes, in the end
@@ -114,8 +108,6 @@ def probed[T](probe: Callable[[], T], timeout: float) -> T:
 
 
 class Expected:
-    """The description of an expected message."""
-
     def __init__(self, what: tuple[Any, ...], where: Where | None) -> None:
         kinds = tuple(one for one in what if isinstance(one, type))
         if not what and where is None:

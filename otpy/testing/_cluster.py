@@ -2,13 +2,6 @@
 
 The test process is not a node. It talks to the nodes over channels that no partition cuts, so it
 can query both sides of a netsplit, and a node that is cut off from all others.
-
-| here                     | on the BEAM                                        |
-|--------------------------|----------------------------------------------------|
-| ``Cluster(3)``           | ``peer:start`` with ``connection => standard_io``  |
-| ``call``                 | ``peer:call``                                      |
-| ``multicall``            | ``erpc:multicall``                                 |
-| ``stop``                 | ``peer:stop``                                      |
 """
 
 import os

@@ -1,14 +1,5 @@
 """Drills: rehearse a deploy or an outage on a real application while its clients keep sending.
 
-::
-
-    with Drill("bank:children", releases=["v1", "v2"], env={"DATA": "{disk}"}) as d:
-        deposits = d.clients("bank:deposit")
-        d.deploy(2)
-        d.kill("a", 1.0)
-        d.settle()
-        deposits.count("bank:deposits").check(failed=None, pause=5.0)
-
 This file has the operations. ``_hosts.py`` runs the nodes, ``_witness.py`` has the clients, and
 ``tally.py`` counts.
 """

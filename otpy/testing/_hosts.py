@@ -284,7 +284,6 @@ class Hosts(Cluster):
     # Faults.
 
     def freeze(self, host: Host, frozen: bool) -> None:
-        """Suspend or resume the node of a host, if one runs."""
         with self._control:
             if host.program is not None and frozen:
                 host.program.pause()

@@ -42,7 +42,6 @@ def check_possible() -> None:
 
 
 def host(number: int) -> str:
-    """Return the address of the node with this number, from 1 on."""
     return f"10.0.0.{number}"
 
 

@@ -111,7 +111,6 @@ def _write(fields: dict[str, Any]) -> None:
 
 
 def append(path: str | Path, fields: dict[str, Any]) -> None:
-    """Add a line to a file of records."""
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     try:
         os.write(file, json.dumps(fields, default=repr).encode() + b"\n")

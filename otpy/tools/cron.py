@@ -332,7 +332,6 @@ def _time(at: datetime) -> str:
 
 
 def _change(requests: Requests, target: str, action: str, name: str) -> int:
-    """Pause, resume or remove an entry."""
     if not _exists(requests):
         raise NoTarget(f"no node has run this crontab{_where(requests.ledger.database)}")
     if action == "remove":

@@ -70,7 +70,6 @@ class Timeline:
         self.start = clocks.monotonic()
 
     def show(self, members: Iterable[Member], text: str) -> None:
-        """Print the time, the state of each member and a text."""
         cells = [self._cell(member.name, member.state) for member in members]
         self.write(f"{clocks.monotonic() - self.start:8.3f} s  {'  '.join(cells)}  {text}")
 
@@ -89,8 +88,6 @@ class Timeline:
 
 
 class Demo:
-    """The cluster, and the steps of the demo."""
-
     def __init__(self, directory: str, timeline: Timeline) -> None:
         self.directory = directory
         self.timeline = timeline
@@ -166,7 +163,6 @@ class Demo:
         return at
 
     def leaders(self, names: list[str]) -> set[str | None]:
-        """Return the pids that these nodes regard as the leader."""
         return {self.members[name].pid for name in names}
 
     def agreed(self, names: list[str]) -> bool:

@@ -26,7 +26,6 @@ _out = threading.Lock()
 
 
 def emit(node: Node, event: str, **data: Any) -> None:
-    """Write an event to stdout."""
     line = json.dumps({"at": clocks.monotonic(), "node": node.name, "event": event, **data})
     with _out:
         print(line, flush=True)

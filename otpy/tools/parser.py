@@ -31,7 +31,6 @@ class BaseParser(argparse.ArgumentParser):
 
 
 def seconds(text: str) -> float:
-    """Return a number of seconds above 0."""
     try:
         found = float(text)
     except ValueError:
@@ -42,7 +41,6 @@ def seconds(text: str) -> float:
 
 
 def whole(text: str) -> int:
-    """Return a whole number above 0."""
     text = text.strip()
     if not (text.isascii() and text.isdecimal() and int(text)):
         raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, got {text!r}")

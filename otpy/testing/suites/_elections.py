@@ -100,7 +100,6 @@ def happens_within(seconds: float, has_happened: Callable[[], bool]) -> bool:
 
 
 def token_of(held: Acquired[Any] | Holder | None) -> int:
-    """Return the token of a term, which must be an int."""
     assert held is not None
     assert type(held.token) is int
     return held.token

@@ -44,13 +44,11 @@ def reporting(seconds: float = 0.0) -> Callable[[Slot], None]:
 
 
 def next_slot() -> Slot:
-    """Return the slot that a job reports next."""
     slot: Slot = assert_receive(Slot, timeout=WAIT)
     return slot
 
 
 def time_of(slot: Slot | SlotRow) -> datetime:
-    """Return the planned time of a slot."""
     assert slot.at is not None
     return slot.at
 

@@ -1,14 +1,13 @@
-"""``otpy keys``: list, export and delete the stored keys of hordes."""
+"""``otpy keys``: list, export and delete the stored keys of hordes, and refresh their rows."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import chain, groupby, islice
 from operator import itemgetter
 
 from otpy.tools.look import Cluster, Item
-from otpy.tools.look._refresh_rows import refresh_rows
 from otpy.tools.look._stored import described_key, moment, title
 from otpy.tools.look._stores import (
     ask_node,
@@ -18,7 +17,8 @@ from otpy.tools.look._stores import (
     full_name,
     pages,
 )
-from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer, unanswered
+from otpy.tools.look.eval import _asker
 from otpy.tools.look.inspect import print_parts
 from otpy.tools.look.output import BOLD, RED, Output, Progress, complain
 from otpy.tools.look.text import clean, count, joined, plural
@@ -46,6 +46,8 @@ An export is not a backup: states may change while it runs, and otpy cannot impo
 exits with 1 if a row cannot be written, or if a node still runs code without the Row. It cannot
 tell two versions of your function apart, so wait for the end of a deploy.
 """
+# The maximum number of failed keys, or of rows without a key, to print. JSON output has no limit.
+MAX_LISTED = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -105,7 +107,6 @@ class Keys:
             )
 
     def list_classes(self) -> int:
-        """Print each class with the number of its keys."""
         items: list[Item] = [
             {"horde": horde, "class": name, "keys": count_keys(self.cluster, entries)}
             for (horde, name), entries in groupby(self.classes, itemgetter("horde", "class"))
@@ -118,7 +119,6 @@ class Keys:
         return SUCCESS
 
     def list_keys(self) -> int:
-        """Print the keys without their states."""
         output = self.output
         keys = chain.from_iterable(self._pages())
         if output.json:
@@ -185,3 +185,97 @@ class Keys:
             if key["id"].startswith(cls["prefix"])
             and (cls["has_all_rows"] or key["class"] == cls["class"])
         ]
+
+
+def refresh_rows(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
+    """Refresh the rows of the chosen class, and print the result."""
+    horde = options.horde
+    answers, stored = find_classes(cluster, options)
+    members = {node for one in answers for node in one.get("hordes", {}).get(horde, ())}
+    hosts = cluster.ask("stored_row_classes", members)
+    name = _class_called(options.cls, stored, hosts)
+    nodes = [host["node"] for host in hosts if host.get("has_row", {}).get(name)]
+    if not nodes:
+        raise _why_not(name, hosts)
+
+    total = count_keys(cluster, [cls for cls in stored if cls["class"] == name])
+    steps = pages(
+        cluster, nodes, "stored_refresh", "refresh", horde=horde, name=name, asker=_asker()
+    )
+    result = {"horde": horde, "class": name, **_follow(chain.from_iterable(steps), total)}
+    outdated = [host["node"] for host in hosts if host.get("has_row", {}).get(name) is False]
+    if output.json:
+        output.document(answers, [{**result, "outdated_nodes": outdated}])
+    else:
+        _print_refreshed(result, output)
+    if outdated:
+        text = f"the older code on {joined(outdated)} saves keys without writing their rows"
+        complain("keys", f"{clean(text)}; run this again when all nodes have the new code")
+    return PROBLEM if result["failed"] or outdated else SUCCESS
+
+
+def _class_called(text: str, stored: list[Item], hosts: list[Item]) -> str:
+    """Return the full name of the class that ``text`` names. Prefer a class with stored keys."""
+    loaded = {name for host in hosts for name in host.get("has_row", ())}
+    if text in loaded:
+        return text
+    return full_name(text, {cls["class"] for cls in stored}) or full_name(text, loaded) or text
+
+
+def _why_not(name: str, hosts: list[Item]) -> CommandError:
+    """Return the error for a class whose rows no node can write."""
+    for host in hosts:
+        if host["error"]:
+            return NoAnswer(f"{clean(host['node'])} {unanswered(host['error'])}")
+    if any(name in host["has_row"] for host in hosts):
+        text = f"{name} has no horde.Row; add one to the class, and deploy that code first"
+    else:
+        text = f"no node of the horde has loaded a class {name}; otpy keys lists the stored classes"
+    return CommandError(clean(text))
+
+
+def _follow(steps: Iterable[Item], total: int | None) -> Item:
+    """Show the progress of the steps, and return the sum of their results."""
+    result: Item = {"refreshed": 0, "without_row": 0, "failed": [], "orphans": []}
+    writing = Progress("key", total)
+    searching = Progress("page", None, "Searching the table for rows without a key: ")
+    searched = 0
+    try:
+        with closing(searching), closing(writing):
+            writing.show(0)
+            for step in steps:
+                for field in result:
+                    result[field] += step[field]
+                if step["has_more_keys"]:
+                    writing.show(result["refreshed"] + len(result["failed"]))
+                else:
+                    writing.clear()
+                    searching.show(searched)
+                    searched += 1
+    except KeyboardInterrupt:
+        done = plural(result["refreshed"], "key")
+        complain("keys", f"interrupted after {done}; it is safe to run the command again")
+        raise
+    return result
+
+
+def _print_refreshed(result: Item, output: Output) -> None:
+    keys = f"{plural(result['refreshed'], 'key')} of {clean(result['class'])}"
+    output.line(f"Refreshed the rows for {keys}.", whole=True)
+    if without_row := result["without_row"]:
+        text = f"For {without_row:,} of them, the function returns None, which means no row."
+        output.line(text, whole=True)
+    if failed := result["failed"]:
+        output.line(f"Failed for {plural(len(failed), 'key')}:", RED)
+        _print_first([f"{key['key_label']}: {key['error']}" for key in failed], output)
+    if orphans := result["orphans"]:
+        rows = f"{plural(len(orphans), 'row')} without a stored key in {clean(result['horde'])}"
+        output.line(f"Found {rows}, which otpy leaves alone:", whole=True)
+        _print_first([row["key_label"] for row in orphans], output)
+
+
+def _print_first(lines: list[str], output: Output) -> None:
+    for line in lines[:MAX_LISTED]:
+        output.line(f"  {clean(line)}", whole=True)
+    if len(lines) > MAX_LISTED:
+        output.line(f"  and {len(lines) - MAX_LISTED:,} more; --json lists them all")

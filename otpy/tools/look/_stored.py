@@ -17,7 +17,6 @@ def moment(at: float | None) -> str:
 
 
 def title(key: Item) -> str:
-    """Return the class and the label of a key."""
     return clean(f"{key['class']} {cut(key['key_label'], MAX_KEY_WIDTH)}")
 
 

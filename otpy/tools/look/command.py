@@ -57,7 +57,6 @@ class Parser(BaseParser):
 
 
 def look(name: str, words: Sequence[str]) -> int:
-    """Run a command; return its exit code."""
     parser = Parser(
         prog=f"otpy {name}",
         description=f"Show {LOOKS[name]}.",

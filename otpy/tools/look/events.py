@@ -26,22 +26,20 @@ LINE = re.compile(r'\s*File "(.*?)", line (\d+), in (\S+)(?:\n.*)?', re.DOTALL) 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("event", nargs="?", metavar="NAME", type=_event_name, help="only events of this name")
+    add("event", nargs="?", metavar="NAME", help="only events of this name")
     add("-f", "--follow", action="store_true", help="follow new events as they happen")
     add("--all", action="store_true", help="show all events, even if they do not fit the screen")
 
 
-def _event_name(text: str) -> str:
-    """Return the name of an event. Those of otpy have no dot, and are in lower case."""
-    return text if "." in text else text.lower()
-
-
 def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
     """Print the events that the nodes have kept, the latest last."""
-    answers = cluster.ask("events", event=options.event)
+    event: str | None = options.event
+    if event is not None and "." not in event:  # otpy's own events are in lower case
+        event = event.lower()
+    answers = cluster.ask("events", event=event)
     found = sorted(_items(answers), key=lambda one: (one["at"], one["node"], one["number"]))
     if not found:
-        _check(options.event)
+        _check(event)
         if not options.follow:
             complain("events", "none was kept")
     short = Short(cluster.known)
@@ -59,7 +57,7 @@ def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
             complain("events", f"{short.node(one['node'])} {unanswered(one['error'])}")
     if options.follow:
         try:
-            for one in Following(cluster, options.event, answers).events():
+            for one in Following(cluster, event, answers).events():
                 _print(one, Short(cluster.known), output, width)
         except KeyboardInterrupt:
             return SUCCESS
@@ -130,7 +128,6 @@ class Following:
             self._follow(one["node"], one.get("latest"), one.get("os_pid"))
 
     def events(self) -> Iterator[Item]:
-        """Yield the events, without an end."""
         from otpy.tools.look.connecting import members
 
         polled_at = clocks.monotonic()

@@ -49,7 +49,6 @@ class Output:
             self.line(text, RED if text.startswith("!") else None if number else BOLD)
 
     def rest(self, shown: int, total: int) -> None:
-        """Print that a list was cut."""
         if shown < total:
             self.line(f"{shown:,} of {total:,}; --all shows the rest", DIM)
 

@@ -37,8 +37,6 @@ ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 
 
 class Screen:
-    """The full screen, while its ``with`` block runs."""
-
     def __init__(self) -> None:
         self.input = sys.stdin.fileno()
         self._read, self._write = os.pipe()

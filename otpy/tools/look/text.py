@@ -113,12 +113,10 @@ def rate(number: float | None) -> str:
 
 
 def change(number: int | None) -> str:
-    """Return a number with its sign."""
     return UNKNOWN if number is None else f"{number:+d}" if number else "0"
 
 
 def share(ratio: float | None) -> str:
-    """Return a ratio in percent."""
     return UNKNOWN if ratio is None else f"{ratio:.0%}"
 
 

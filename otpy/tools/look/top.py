@@ -84,7 +84,6 @@ class Snapshot:
         return round(sum(one.get(key) or 0 for one in self.answers))
 
     def headline(self) -> str:
-        """Return the figures of the whole cluster."""
         return (
             f"{plural(len(self.answers) - len(self.silent), 'node')}  "
             f"{self._sum('processes'):,} processes  "
@@ -124,7 +123,6 @@ def silence(snapshot: Snapshot, short: Short) -> list[str]:
 
 
 def _take_once(cluster: Cluster, of: Sequence[str] | None, all: bool, most: int) -> Snapshot:
-    """Take a snapshot of all processes, or of the first ``most``."""
     return take(cluster, of, None, timeout=ALL_TIMEOUT) if all else take(cluster, of, most)
 
 
@@ -255,7 +253,6 @@ class Top:
         return True
 
     def _type(self, key: str) -> None:
-        """Change the filter by one key."""
         if key in ("enter", "end"):
             self.typing = False
             return

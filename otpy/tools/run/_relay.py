@@ -23,8 +23,6 @@ Route = Literal["direct", "guardian"]
 
 
 class Arrival(NamedTuple):
-    """A signal that has reached the node."""
-
     number: int
     route: Route
     time: float

@@ -66,7 +66,6 @@ def one_line(text: str) -> str:
 
 
 def shown_error(error: BaseException) -> str:
-    """Return the type and the text of an exception as one line."""
     return one_line(str(Crash(type_name(error), text_of(error))))
 
 

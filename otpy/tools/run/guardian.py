@@ -192,7 +192,6 @@ class Guardian:
             self._decide()
 
     def _finish(self) -> int:
-        """Stop listening for signals, and return the exit code."""
         for number in self.relayed:  # at its exit, Python would restore their fatal defaults
             signal.signal(number, signal.SIG_IGN)
         signal.set_wakeup_fd(-1)  # its socket is closed with this object
@@ -434,7 +433,6 @@ class Guardian:
                 )
 
     def _stop(self, number: int) -> None:
-        """Ask all programs to stop."""
         self.stopping = True
         for member in self.members:
             member.due = None

@@ -76,8 +76,6 @@ Neither it nor the URL has an option, because ps would show them to other users.
 
 
 class Options(argparse.Namespace):
-    """The parsed options."""
-
     target: str
     name: str | None
     host: str | None
@@ -140,14 +138,12 @@ def seconds_of(text: str) -> float:
 
 
 def period_of(text: str) -> float:
-    """Return a number of seconds above 0."""
     if seconds_of(text) == 0:
         raise ValueError("expected seconds above 0")
     return float(text)
 
 
 def limit_of(text: str) -> float:
-    """Return a number of seconds that may be infinite."""
     return float("inf") if text.lower() in ("inf", "infinity") else seconds_of(text)
 
 
@@ -191,7 +187,6 @@ def node_name(text: str) -> str:
 
 
 def folder_of(text: str) -> Path:
-    """Return a folder that exists or can be made."""
     path = typed_path(text)
     above = next((one for one in (path, *path.absolute().parents) if os.path.lexists(one)), path)
     if not above.is_dir():
@@ -228,18 +223,14 @@ def strategy_of(text: str) -> Any:
         raise ValueError("expected dns:NAME:PORT, as in dns:app.svc:9100")
     entries = [entry.strip() for entry in rest.split(",") if entry.strip()]
     if kind == "static" and entries:
-        return Static([_checked_entry(entry) for entry in entries])
+        for entry in entries:
+            try:
+                Static([entry])
+            except BadArgument:
+                expected = "expected static:app@HOST:PORT,..., each with its port"
+                raise ValueError(f"{expected}, but one is {entry!r}") from None
+        return Static(entries)
     raise ValueError("expected local, gossip, dns:NAME:PORT or static:app@HOST:PORT,...")
-
-
-def _checked_entry(text: str) -> str:
-    try:
-        Static([text])
-    except BadArgument:
-        raise ValueError(
-            f"expected static:app@HOST:PORT,..., each with its port, but one is {text!r}"
-        ) from None
-    return text
 
 
 def strategies_of(text: str) -> list[Any]:
@@ -265,7 +256,6 @@ class Option:
 
     @property
     def attribute(self) -> str:
-        """The name of its value in ``Options``."""
         return self.flag.removeprefix("--").replace("-", "_")
 
     @property
@@ -706,7 +696,6 @@ def own_address(short: str) -> str:
 
 
 def users_cookie() -> str:
-    """Return the cookie in the user's own file. Raises ``BadArgument``."""
     try:
         return stored_cookie()
     except NodeError as error:

@@ -84,8 +84,6 @@ LOG = logging.getLogger("otpy.run")
 
 
 class Program(Host):
-    """A run of a tree."""
-
     setting = "--shutdown, or shutdown= of otpy.run"
 
     def __init__(self, options: Options, pipe: Pipe) -> None:
