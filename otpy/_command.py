@@ -316,7 +316,6 @@ def _token_variable() -> dict[str, str]:
 
 
 def _fail(command: Invocation, kind: str, what: str) -> NoReturn:
-    """Report the failure of a program, and end the current process with it."""
     me, crash = current(), Crash(kind, f"`{command.title}` {what}")
     with Reporting(me.pid):
         report = {"label": "command_ended", **facts(me), "command": command.title, "reason": crash}

@@ -43,8 +43,12 @@ FILES = frozenset(
 REFUSED = FILES | {
     *("socket.__new__", "socket.getaddrinfo", "socket.gethostbyaddr", "socket.gethostbyname"),
     *("os.exec", "os.fork", "os.forkpty", "os.posix_spawn", "os.spawn", "os.system", "os.kill"),
-    *("signal.pthread_kill", "subprocess.Popen"),
-    *("_thread.start_new_thread", "_thread.start_joinable_thread"),
+    *(
+        "signal.pthread_kill",
+        "subprocess.Popen",
+        "_thread.start_new_thread",
+        "_thread.start_joinable_thread",
+    ),
 }
 # Modules that may use files, because they load code, read its source or write logs.
 EXCUSED = frozenset(
@@ -91,6 +95,9 @@ class Sandbox:
     @contextmanager
     def up(self) -> Generator[None]:
         """Install the replacements while the block runs; blocks may be nested."""
+        if self in _UP:
+            yield
+            return
         from otpy._simulation import sandbox_stdlib
 
         with _LOCK:
@@ -108,7 +115,7 @@ class Sandbox:
 
 
 _LOCK = threading.Lock()
-_UP: list[Sandbox] = []  # one for each open block, because all share the replaced names
+_UP: list[Sandbox] = []  # all simulations share the replaced names
 
 
 def here() -> Sandbox | None:

@@ -104,7 +104,6 @@ def django_settings(_talk: Conversation, _value: Packed) -> Result:
 
 
 def set_up_django(talk: Conversation, databases: dict[str, str]) -> None:
-    """Set Django up in a child as it is in the parent."""
     import_module("django.db").connections.close_all()  # an import may have opened the real ones
     for alias, one in import_module("django.conf").settings.DATABASES.items():
         if alias in databases and databases[alias] != str(one.get("NAME")):

@@ -163,6 +163,7 @@ class Demo:
         return at
 
     def leaders(self, names: list[str]) -> set[str | None]:
+        """Return the pids that these nodes regard as the leader."""
         return {self.members[name].pid for name in names}
 
     def agreed(self, names: list[str]) -> bool:

@@ -33,7 +33,6 @@ ROOM: Room = {"default": 9}
 
 
 def reporting(seconds: float = 0.0) -> Callable[[Slot], None]:
-    """Return a job that sends its slot to the current process."""
     me = process.self_pid()
 
     def job(slot: Slot) -> None:

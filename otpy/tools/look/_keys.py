@@ -188,7 +188,6 @@ class Keys:
 
 
 def refresh_rows(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
-    """Refresh the rows of the chosen class, and print the result."""
     horde = options.horde
     answers, stored = find_classes(cluster, options)
     members = {node for one in answers for node in one.get("hordes", {}).get(horde, ())}

@@ -28,7 +28,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
-    """Print one row for each node, and then one line for each warning."""
     answers = cluster.ask("node")
     warnings = warnings_of(answers)
     if output.json:

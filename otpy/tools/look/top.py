@@ -272,11 +272,9 @@ class Top:
     # The screen.
 
     def _room(self) -> int:
-        """Return how many rows fit on the screen."""
         return max(1, self.screen.size[1] - 4)
 
     def _rows(self) -> list[Item]:
-        """Return the processes that are on the screen."""
         if (snapshot := self.snapshot) is None:
             return []
         return snapshot.rows[: max(0, self._room() - len(snapshot.silent))]

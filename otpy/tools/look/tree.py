@@ -36,7 +36,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
-    """Print the trees, each below its node."""
     node = None if options.root is None else node_of(cluster, options.root)
     root = options.root if node is None else None
     of = None if node is None else [node]

@@ -450,7 +450,6 @@ class Guardian:
                 os.kill(member.pid, number)
 
     def _end_all(self, number: int) -> None:
-        """End all programs at once, because of a signal."""
         self.stopping = True
         second = "" if number == signal.SIGQUIT else ", the second signal"
         last = f"killed at once because of {name_of(number)}{second}"

@@ -164,7 +164,6 @@ def start(target: Any, name: str, flags: dict[str, Any], pyproject: bool = True)
 
 
 def _spec_of(module: type[Application], pyproject: bool) -> ApplicationSpec:
-    """Return the specification of an application class, from ``pyproject.toml`` if it is there."""
     name = name_of_class(module) if pyproject else None
     if name is None:
         return ApplicationSpec(module.__name__, mod=(module, None))
