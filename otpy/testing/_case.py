@@ -263,10 +263,7 @@ class Case:
             self._end_test(failures)
             self._stop_children(failures)
             for callback in reversed(list(self._callbacks.values())):
-                _, ref = process.spawn_monitor(callback)
-                if not is_word(reason := _down(ref, None).reason, NORMAL):
-                    why = shown_reason(reason)
-                    failures.append(f"on_exit callback {shown(callback)} exited: {why}")
+                self._run(callback, failures)
             if not self.leaves_processes:
                 failures.extend(self.processes.left_behind())
         finally:
@@ -306,6 +303,11 @@ class Case:
             supervisor.stop(self._supervisor, SHUTDOWN, self.stop_timeout)
         except CallTimeout:
             failures.append(f"supervisor shutdown timed out after {self.stop_timeout} s")
+
+    def _run(self, callback: Callable[[], Any], failures: list[str]) -> None:
+        _, ref = process.spawn_monitor(callback)
+        if not is_word(reason := _down(ref, None).reason, NORMAL):
+            failures.append(f"on_exit callback {shown(callback)} exited: {shown_reason(reason)}")
 
 
 async def _linked_async(started: Awaitable[Pid]) -> Pid:
