@@ -367,7 +367,9 @@ class Hosts(Cluster):
         """Run ``otpy ls``; return the problems that it shows, or its complaint."""
         running = [host for host in self.all if host.up]
         apart = [one for one in running if is_none(self._given_options(one.slot).get("cluster"))]
-        return [problem for host in apart or [None] for problem in self._problems_on(host)]
+        if not apart:
+            return self._problems_on(None)
+        return [problem for host in apart for problem in self._problems_on(host)]
 
     def _problems_on(self, host: Host | None) -> list[str]:
         done = self.otpy("ls", "--json", "--timeout", str(LS_TIMEOUT), on=host)

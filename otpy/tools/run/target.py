@@ -156,6 +156,7 @@ def start(target: Any, name: str, flags: dict[str, Any], pyproject: bool = True)
         owner = tree.__name__ if isinstance(tree, type) else tree.name
         raise NoTarget(f"{options}: only for a list of children; {owner} sets it itself")
     if isinstance(tree, type) and not issubclass(tree, Application):
+        assert issubclass(tree, Supervisor)
         return supervisor.start_link(tree)
     spec = tree if isinstance(tree, ApplicationSpec) else _spec_of(tree, pyproject)
     application.load(spec)
