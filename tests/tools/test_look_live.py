@@ -85,7 +85,7 @@ def test_cli_12_the_selected_process_is_on_the_screen_also_below_silent_nodes():
     live = top.Top(Many(), None, types.SimpleNamespace(size=(100, 10)))
     silent = [{"node": f"{short}@host", "error": "timeout"} for short in "bc"]
     rows = [{"node": "a@host", **row} for row in processes(6)]
-    live.snapshot = top.Snapshot(silent, rows, "busy_ratio", "")
+    live.snapshot = top.Snapshot(silent, rows)
     for _ in rows:
         live._press("down")
     (selected,) = (text for text, style in live._page() if style == top.SELECTED)
