@@ -115,10 +115,7 @@ class Handled(BaseException):
 
 
 class Inbox:
-    """The actor's inbox, which adds each message to the process's mailbox.
-
-    Pykka's loop gets from it the envelope that the process has just received.
-    """
+    """The actor's inbox, which adds each message to the process's mailbox."""
 
     def __init__(self, proc: Process) -> None:
         self._proc = proc

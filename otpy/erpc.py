@@ -3,8 +3,8 @@
 The function runs on the other node in a process of its own: on a thread, green (``green=True``),
 or as a task if it is async. It must belong to a module that is loaded there. Arguments and the
 value are encoded like messages. The caller's own node can be given, too, and accepts any function.
-A node that is not connected yet is connected first. If the function raises, the caller gets a
-``RemoteError``.
+A node that is not connected yet is connected first. If the call fails, the caller gets a
+``RemoteError``, whose ``reason`` says why.
 
 A timeout is a number of seconds, None for no limit, or ``("abs", instant)`` with an instant of
 ``process.monotonic_time``. After a timeout the function goes on, but its outcome never arrives.
@@ -12,9 +12,8 @@ A timeout is a number of seconds, None for no limit, or ``("abs", instant)`` wit
 On a node of Erlang or Elixir (``otpy.beam``) a function is given by the name that it has in Elixir:
 ``erpc.call("ex@127.0.0.1", "Enum.sum", [1, 2])``, or ``":lists.sum"`` for one of Erlang.
 
-Calls run in parallel, in no order. If the session ends first, the reason is ``("erpc",
-"noconnection")``, and the function may have run, not have run, or still be running. If the node has
-not loaded the function, the reason is ``("undef", text)``.
+Calls run in parallel, in no order. If the session ends first, the function may have run, not have
+run, or still be running.
 """
 
 from collections.abc import Callable, Coroutine

@@ -9,8 +9,7 @@ The connection between two nodes is called a *session*. If a node falls silent, 
 after three quarters of ``net_ticktime`` at the earliest. Messages that are under way are then lost.
 
 A node reconnects for as long as discovery finds the lost node, and for 5 minutes after a third node
-has mentioned it. Meanwhile, your messages wait up to 5 s for the next attempt. For each one that it
-cannot deliver, your node emits the event ``send_unreachable``.
+has mentioned it. Meanwhile, your messages wait up to 5 s for the next attempt.
 
 ## Overlapping partitions
 
@@ -34,14 +33,13 @@ hidden nodes out unless you ask for them.
 
 ## Large messages and busy nodes
 
-A message may have up to 1 GiB. Above 64 KiB it travels in pieces, so messages between other
-processes can overtake it. ``bytes`` and NumPy arrays are cheapest, since they need no encoding. In
-a coroutine, send other large values through ``await aio.blocking(...)``. A huge ``str`` or
-``frozenset``, or a value with millions of containers, pauses the whole receiving program.
+A message of more than 64 KiB travels in pieces, so messages between other processes can overtake
+it. ``bytes`` and NumPy arrays are cheapest, since they need no encoding. In a coroutine, send other
+large values through ``await aio.blocking(...)``. A huge ``str`` or ``frozenset``, or a value with
+millions of containers, pauses the whole receiving program.
 
-While more than 1 MiB is queued for a node, a process that sends to it has to wait, which emits the
-event ``busy_peer``. No timeout interrupts that wait. otpy's own processes never wait, so when
-8 MiB of their messages are queued, the session ends with the event ``peer_overloaded``.
+No timeout interrupts a sender that [waits for a slow node](../nodes.md#messages-between-nodes).
+otpy's own processes never wait, so when 8 MiB of their messages are queued, the session ends.
 
 ## Nodes on the same host
 
@@ -55,7 +53,7 @@ Firewall rules do not affect a Unix socket, so to test a split on one host, use
 
 ## The table of nodes
 
-With ``OTPY_CLUSTER`` or ``cluster=``, each node keeps a row in the table ``otpy_nodes``.
+These are the rarer rules of [the table ``otpy_nodes``](../cluster.md#how-it-works):
 
 - A node does not start if the database refuses its password or privileges. WSGI and Django workers
   keep serving in that case.
@@ -63,8 +61,7 @@ With ``OTPY_CLUSTER`` or ``cluster=``, each node keeps a row in the table ``otpy
   row of a killed node disappears after ten minutes.
 - A row has only the node's public key, so a staging system on a copy of the database cannot join
   production. A cluster's name, on the other hand, is no security boundary.
-- Rows are signed with ``OTPY_COOKIE``. A node does not start beside a running service that has
-  another cookie.
+- A node does not start beside a running service that has another cookie.
 - In PostgreSQL, the nodes of each schema's ``otpy_nodes`` form a cluster of their own.
 - If the table is dropped, the running nodes restore it within 3 seconds. A node that starts in
   between runs its jobs beside theirs until they connect.

@@ -1,8 +1,8 @@
 """Start processes, send them messages, and find out when they end.
 
-A *process* is a piece of running code with an address, its *pid*, and a *mailbox* for messages.
 Servers and supervisors are built from the functions in this module, which correspond to Elixir's
-``Process`` and parts of ``Kernel``.
+``Process`` and parts of ``Kernel``. [The guide](../processes.md) introduces pids, mailboxes and
+links.
 
 Each function acts for the process that calls it. If you call one from an ordinary thread or asyncio
 task, otpy makes that thread or task a process of the default node. Times are in seconds. Once your
@@ -41,9 +41,8 @@ and logs how many more it has dropped.
 
 ## Very many processes
 
-Python's garbage collector visits every object in a full collection, so more processes mean longer
-pauses. If you have very many, call ``otpy.tools.garbage.freeze()`` once after they have started.
-Later collections then skip all the objects that existed at that moment.
+More processes mean longer pauses of Python's garbage collector. If you have very many, call
+``otpy.tools.garbage.freeze()`` once after they have started.
 
 ## Free-threaded Python
 
@@ -641,13 +640,10 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
     wait, and so exceed the limit: the process itself, Erlang and Elixir nodes, and otpy's own
     servers. Each other node may exceed it too, by about ``max_queue`` plus 32 messages.
 
-    A call that times out stays in the mailbox, and the server still handles it. So if your views
-    time out and try again, one stall can leave the server working for callers that have given up,
-    and it may never catch up. Give such a server ``max_queue=10, overflow="drop_oldest"``, with a
-    limit that it can work off within the callers' timeout.
+    A call that times out stays in the mailbox. To keep a server from working for callers that have
+    given up, use "drop_oldest" with a limit that the server can work off within their timeout.
 
-    If messages are dropped, the node reports that as ``mailbox_full``. Without a limit, otpy warns
-    if a process has 1,000 messages waiting for more than a second.
+    If messages are dropped, the node reports that as ``mailbox_full``.
 
     Raises ``BadArgument``.
     """

@@ -1,8 +1,6 @@
 """OTP's ``rpc``: as ``erpc``, but a failed call returns ``BadRpc(reason)``.
 
-``reason`` is "timeout", "nodedown", or ("EXIT", exit reason of the function), which is a ``Crash``
-if the function raised. New code should use ``erpc``, where a failure cannot be mistaken for a
-value.
+New code should use ``erpc``, where a failure cannot be mistaken for a value.
 """
 
 import contextlib
@@ -29,7 +27,8 @@ from otpy.terms.values import ByName, in_seconds, is_tuple
 class BadRpc(DataClass, frozen=True):
     """The result of a failed ``rpc`` call: OTP's ``{badrpc, Reason}``.
 
-    ``reason`` is "timeout", "nodedown", or ("EXIT", exit reason of the function).
+    ``reason`` is "timeout", "nodedown", or ("EXIT", exit reason of the function). That exit reason
+    is a ``Crash`` if the function raised.
     """
 
     reason: Any

@@ -44,7 +44,7 @@ def send_after(time: Seconds, dest: Dest, message: Any, /) -> TRef: ...
 def send_after(time: Seconds, *rest: Any) -> TRef:
     """Send a message to this process or ``dest`` in ``time`` seconds: ``timer:send_after/2,3``.
 
-    ``dest``: a pid or a name, here or on another node. A name is resolved when the time comes. If
+    ``dest`` is a pid or a name, here or on another node. A name is resolved when the time comes. If
     no process holds it then, the message is lost. Raises ``BadArgument`` or ``NotAName``.
     """
     time = check_seconds("send_after", time)

@@ -4,8 +4,8 @@ Nodes that start at the same moment may miss each other in ``start_node``. Each 
 moment, and children that it starts then become second leaders. OTP has ``kernel``'s
 ``sync_nodes_mandatory`` for this, a list of names; here a number of nodes is given.
 
-Only the first start needs this. A node that meets a member of a cluster that has formed before
-joins it. So ``ClusterReady`` asks each node that it meets how large its cluster has been.
+Only the first start needs this wait, so ``ClusterReady`` asks each node that it meets how large its
+cluster has been.
 """
 
 from typing import Any, Required, TypedDict

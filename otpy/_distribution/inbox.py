@@ -3,8 +3,8 @@
 A large message is read in steps (``reading.py``), between which the I/O thread does its other
 work. Signals that may overtake the message are delivered at once. Signals from one process to
 another keep their order, so they wait until the message before them has been read
-(``_distribution/_machines/interleaving.py``). Signals without a sender, such as an answer, wait as
-well if they are for the same process.
+(``_machines/interleaving.py``). Signals without a sender, such as an answer, wait as well if they
+are for the same process.
 
 A message is read on another thread if reading it runs code of a user's class, such as ``__eq__``
 of a dict key (``codec/class_code.py``). That code may wait for a long time. Later signals wait

@@ -1,12 +1,8 @@
 """The exchange of membership between connected nodes, which completes the mesh.
 
-| frame | holds                     | sent when                         | the receiver             |
-|-------|---------------------------|-----------------------------------|--------------------------|
-| M     | the connected nodes       | a session begins, and every 30 s  | connects to missing ones |
-| V     | the reachable nodes       | they change; empty when it drains | checks for overlapping   |
-|       |                           | or is a script                    | partitions               |
-| Q, W  | question and answer       | ``node.view`` is called           | gathers them: ``Views``  |
-| K, Y  | a public key              | an unknown node wants to connect  | confirms it; admits it   |
+``handshake.py`` lists the frames. A node sends its members (M) when a session begins and every
+30 s, and the receiver connects to those that it lacks. A node sends its reachable nodes (V) when
+they change, and that list is empty if the node drains or is a script.
 
 If every node sent these lists to every peer, the traffic would grow with the cube of the cluster's
 size. So a peer gets a digest instead: N for an M, and S for a V. A list follows only if the two

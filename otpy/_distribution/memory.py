@@ -5,9 +5,8 @@ order or not at all. A broken connection stays broken. A node that stops breaks 
 it, after its goodbye. ``Network()`` runs on a thread of its own; in a simulation the scheduler
 drives it, and each frame takes a delay drawn from the seed.
 
-A silent cut or a pause delays frames and jobs and drops none. A frame on a silently cut path waits
-until the cut is mended, like a frame that TCP retransmits. Frames and jobs for a paused node wait
-until it resumes. Afterwards they run in their original order.
+A silent cut or a pause drops nothing. Frames and jobs wait until it is over, as when TCP
+retransmits, and then run in their original order.
 """
 
 import heapq

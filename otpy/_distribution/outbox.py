@@ -1,9 +1,7 @@
 """The outgoing queue of one link: signals, runs of messages to one process, large messages.
 
-A run holds many messages, or many casts, from one process to another. Sender and destination are
-written once, so that a stream costs little more than its payloads. A large message is sent in
-pieces between the others: ``fragments.py`` cuts it, and ``_distribution/_machines/interleaving.py``
-keeps the order.
+A run names its sender and destination once, so that a stream costs little more than its payloads.
+For large messages, see ``fragments.py`` and ``_machines/interleaving.py``.
 """
 
 import itertools

@@ -1,9 +1,4 @@
-"""Routing of signals to other nodes, from any thread.
-
-A peer is busy if more than ``BUSY_LIMIT`` bytes wait for it. ``Connections.busy`` then has its
-name, and processes that send to it wait until less than half of that limit is left, as with
-Erlang's busy distribution port.
-"""
+"""Routing of signals to other nodes, from any thread."""
 
 from collections import deque
 from collections.abc import Callable

@@ -99,8 +99,8 @@ class LocalDirectory(DataClass, frozen=True):
     name in it: starting the second one raises ``NodeNameTaken``. Raises ``BadArgument``.
 
     Without a path it uses both ``XDG_RUNTIME_DIR`` and the directory of temporary files, so that
-    login sessions and services find each other. A node whose entry is deleted writes it again. A
-    killed node can restart under its name at once, also in a container.
+    login sessions and services find each other. A killed node can restart under its name at once,
+    also in a container.
     """
 
     path: str | Path | None = None

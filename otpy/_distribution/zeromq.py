@@ -6,17 +6,16 @@ without a thread switch. The scheduler of green processes takes its place at tim
 
 A ROUTER socket accepts incoming connections. Each outgoing connection attempt uses a new DEALER
 socket with a fresh routing id. A DEALER never reconnects by itself, because a reconnecting one
-silently loses messages from the middle of a stream. Messages queued while the thread was busy are
-sent as one frame. A busy link within one host moves to a Unix socket: see ``_direct.py``.
+silently loses messages from the middle of a stream. A busy link within one host moves to a Unix
+socket: see ``_direct.py``.
 
 A socket monitor that is not read stops every socket of its context once it is full. The monitor of
 the ROUTER reports refused handshakes. Its reader has no limit (``rcvhwm = 0``) and is connected
 before any event can occur.
 
-A node's key is derived from the exact text of its cookie. A node that refuses the key may have the
-same cookie in another spelling (``cookie.py``). So the link tries the keys of the other
-spellings before it gives up. The next link to that address begins with the key that was accepted.
-With a listing each node has its own key instead: see ``_listing.py``.
+A link that is refused tries the keys of the cookie's other spellings (``cookie.py``), and the next
+link to that address begins with the key that was accepted. With a listing each node has its own key
+instead: see ``_listing.py``.
 
 One exception to the single thread: a process that waits for an answer, gives one, or has filled a
 frame sends the queue of the link itself, which saves a thread switch. Therefore a DEALER is used

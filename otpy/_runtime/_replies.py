@@ -1,7 +1,4 @@
-"""The caller's side of a call: send a request, wait for the answer, or give up.
-
-"Sending a request" in ``docs/internals.md`` says why every request goes through ``exchange``.
-"""
+"""The caller's side of a call: send a request, wait for the answer, or give up."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,9 +1,7 @@
 """How a thread sleeps until another thread has a message or a reply for it.
 
-Free-threaded Python assumes that a lock is held only briefly, so a thread yields its core 40 times
-before it sleeps on one. That costs several times as much as a whole call. ``Event``, ``Condition``
-and ``Future`` wait on locks too. So on the path of a request, use a ``Wakeup``, or the
-``WakeupLock`` on which it is built:
+On the path of a request, use a ``Wakeup`` or the ``WakeupLock`` on which it is built. "Waiting
+without the GIL" in ``docs/internals.md`` says why. The lock depends on the build:
 
 - On the ordinary build it is a ``threading.Lock``, which sleeps at once there.
 - On the free-threaded build it is a semaphore of the C library.

@@ -1,7 +1,4 @@
-"""The arguments of otpy's functions: checks, units, and options that functions share.
-
-The error of a check names the value and what was expected.
-"""
+"""The arguments of otpy's functions: checks, units, and options that functions share."""
 
 import os
 from collections.abc import Callable

@@ -46,10 +46,7 @@ class Traffic(msgspec.Struct, eq=False):
 
 
 class Counts:
-    """Counters of a node, since its start.
-
-    A process counts the messages that it handles in its own record, ``handled``.
-    """
+    """Counters of a node, since its start."""
 
     def __init__(self) -> None:
         self._lock = RLock()  # a destructor may end a process, too

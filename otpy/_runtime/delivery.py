@@ -425,11 +425,7 @@ class Delivery:
     # Signals from other nodes.
 
     def inbound(self, signal: Signal) -> None:
-        """Deliver a signal from another node, on the I/O thread.
-
-        A dead process is marked dead in the tables of names and groups before any process of this
-        node is notified of its death.
-        """
+        """Deliver a signal from another node, on the I/O thread."""
         if type(signal) is ReplySignal and signal.ok:
             caller = self.node.procs.get(signal.dest)
             # Hand the reply straight to the caller, by the same fast path as in ``answer``.

@@ -1,10 +1,8 @@
-"""The telemetry events of a node: their handlers, and the latest events.
+"""The handlers and the history of a node's events. ``otpy/telemetry.py`` lists the events.
 
 Handlers are attached by name, and called in the order of the events. They run on the thread of the
 event. If many processes or the mesh share that thread, a thread of the node runs them instead, so
 that a handler that blocks delays later events only.
-
-``otpy/telemetry.py`` lists the events.
 """
 
 import threading

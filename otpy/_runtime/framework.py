@@ -1,9 +1,8 @@
-"""The place where a web framework joins in, to do around a callback what it does around a request.
+"""The hook through which a web framework treats each callback like a request.
 
 A framework keeps resources for each thread, above all connections to databases, and returns them at
 the end of a request. Like the framework's own settings, its entry here belongs to the whole
-program. Without one this costs a comparison when a process begins or ends, and none per message.
-``otpy/django`` has the entry for Django.
+program. ``otpy/django`` has the entry for Django.
 """
 
 import os

@@ -1,8 +1,5 @@
 """The limit of a mailbox: ``max_queue`` and ``overflow``.
 
-Every message, cast and call to a process with a limit passes through its ``Limit``. Exits,
-``Down``, replies and otpy's own messages bypass it, so they are never dropped and take no place.
-
 A sender takes one of the ``size`` places before it delivers, and the process frees the place when
 it takes the message. So the sender's thread decides, even if the receiver is a green process whose
 scheduler is busy. A freed place goes to the sender that has waited longest. With "drop_oldest"

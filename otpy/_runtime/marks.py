@@ -1,8 +1,7 @@
 """Marks on otpy's own functions, for rules that inspect the call stack.
 
 A rule that listed functions by name would break silently when one is renamed or moved. So each
-function is marked where it is defined. A mark records the function's code object and returns the
-function itself, so calls cost nothing. The rule then checks whether a frame runs a marked function.
+function is marked where it is defined. A mark returns the function itself, so calls cost nothing.
 
 Code objects with the same content are equal, even across files, so marks compare identities.
 """

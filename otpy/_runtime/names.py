@@ -1,7 +1,4 @@
-"""Local names, and the lookup of names of any kind.
-
-A local name belongs to one process of the node at a time, whose death releases it.
-"""
+"""Local names, and the lookup of names of any kind."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

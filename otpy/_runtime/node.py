@@ -91,12 +91,8 @@ class Node:
     ``watchdog=False``.
 
     A killed process keeps its names in the cluster while code still runs for it, but for at most
-    ``orphan_grace``. Its links and monitors wait equally long.
-
-    When a leader loses its term, its blocking code may work beside a successor, so otpy interrupts
-    it at once, even if it mostly sleeps. Cleanup, such as a ``finally`` block or ``terminate``, is
-    spared. The node reports code that still runs after ``orphan_grace`` as ``orphan_running``, and
-    does not stand in that election again until the code has ended.
+    ``orphan_grace``. Its links and monitors wait equally long. A leader that loses its term is
+    [interrupted at once](../processes.md#a-blocking-listener), even if it mostly sleeps.
 
     **An interruption** is raised only in your own code, where a function or the next iteration of a
     loop begins. So it leaves no lock of a library held, and your own are released if you use
@@ -310,7 +306,8 @@ class Node:
     def before_stop(self, hook: Before) -> None:
         """Call ``hook(reason, seconds)`` before the processes are killed, the latest hook first.
 
-        The hook runs as a process, may block, and has ``seconds`` left: kernel's ``shutdown_func``.
+        The hook runs as a process, may block, and has ``seconds`` left. In OTP, this is the
+        kernel's ``shutdown_func``.
         """
         self.stopping.before.append(hook)
 
@@ -403,7 +400,7 @@ class Node:
     def make(self, kind: str, fn: Callable[..., Any] | None, args: tuple[Any, ...] = ()) -> Process:
         """Create a process without starting it.
 
-        ``kind``: thread, pooled, green, kernel, cluster or async.
+        ``kind`` is "thread", "pooled", "green", "kernel", "cluster" or "async".
         """
         proc = self.unlisted(kind, fn, args)
         self.procs[proc.pid] = proc

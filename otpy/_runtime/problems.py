@@ -9,8 +9,6 @@ A part of otpy states the present cause with ``Problem.report`` as often as it l
   ones between two repeats;
 - the recovery.
 
-``otpy ls``, the observer, the probe port and the metrics read ``node.problems.current()``.
-
 A node checks its problems every second while it has any. A simulated node arms no timer for that,
 because its simulation would never go quiet. The simulator calls ``check`` as its time passes.
 """

@@ -6,8 +6,7 @@ returns them, and the node sends them when no lock is held.
 
 A death first clears ``alive``. From then on links and monitors fire, names are free and messages
 to the process are dropped, whatever its body still does.
-``_ending/phases.py`` describes when this is delayed, so that no successor starts while the dead
-process's code still runs.
+``_ending/phases.py`` describes when this is delayed.
 """
 
 from collections import deque

@@ -1,8 +1,6 @@
 """Resources that belong to a process and are closed when it ends, as Erlang's ports are.
 
-A process that is ended from outside cannot close its resources itself, least of all while its
-thread blocks in ``accept``. So what it *owns* is closed for it, whatever the exit reason. Three
-rules:
+A process that is ended from outside cannot close its resources itself, so otpy does. Three rules:
 
 - Sockets are shut down as part of the death, before links and monitors fire.
 - Nothing is closed while the body, or work done elsewhere for it, may be using it. The exception is

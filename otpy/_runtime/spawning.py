@@ -217,7 +217,7 @@ def spawn_request(
     ``what`` is the pid, or the reason for the failure ("noconnection"). With ``monitor`` the
     returned reference is also the monitor's. On another node ``fn`` must be a function of a module
     loaded there; otherwise the process ends at once with ("undef", text). Raises ``BadArgument``
-    and ``NotSendable``: ``erlang:spawn_request``.
+    and ``NotSendable``. In Erlang, this is ``erlang:spawn_request``.
     """
     check_function("spawn_request", fn)
     me = current()

@@ -1,7 +1,6 @@
-"""The place where a tracer joins in, which carries the context of a trace between processes.
+"""The hook for a tracer, which carries the context of a trace between processes.
 
-A message that belongs to a trace has a ``Trace``. Without a tracer none has, and what is here costs
-one comparison per call. ``otpy/tracing.py`` is the tracer for OpenTelemetry.
+Without a tracer, no message has a ``Trace``. ``otpy/tracing.py`` is the tracer for OpenTelemetry.
 """
 
 from collections.abc import Callable

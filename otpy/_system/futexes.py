@@ -4,9 +4,8 @@ Recent kernels size that table by the number of processors, so it may have as fe
 wakeup searches one slot, which makes every lock several times slower beside 10,000 idle threads.
 Older kernels have one large table for all programs, and need no help.
 
-Once a program has more than ``FEW_THREADS`` threads, otpy asks for at least ``SLOTS_PER_THREAD``
-slots for each. If the user has set a size with ``prctl``, otpy keeps that size, unless the kernel
-could have chosen it by itself.
+If the user has set a size with ``prctl``, otpy keeps it, unless the kernel could have chosen that
+size by itself.
 """
 
 import os

@@ -1,7 +1,4 @@
-"""The pauses between the restarts of a child: the policy behind ``backoff=``.
-
-It is pure: the caller counts the failures, and passes the time and a random number.
-"""
+"""The pauses between the restarts of a child: the policy behind ``backoff=``."""
 
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -90,8 +90,7 @@ class StartError(OtpyError):
     If ``init`` has raised an exception in the caller's node and OS process, that exception is the
     ``__cause__``. This also holds for the child of a supervisor and the worker of a pool, unless
     printing the exception would show a secret. The cause is then a substitute of the nearest
-    built-in class, without the secret. The function of ``election.once`` runs as a task, so its
-    traceback is only in the task's crash report.
+    built-in class, without the secret.
 
     ``horde.call`` raises this error too, if it cannot start the server of the key. The request was
     then not handled, so it is safe to send it again.

@@ -1,8 +1,4 @@
-"""A hash and the partition of a key, which are the same in every run and on every node.
-
-Python's own ``hash`` differs between runs (``PYTHONHASHSEED``). Equal keys belong to the same
-partition, for example 1, 1.0 and True.
-"""
+"""A hash and the partition of a key, which are the same in every run and on every node."""
 
 from dataclasses import fields, is_dataclass
 from enum import Enum

@@ -1,7 +1,4 @@
-"""Names of processes: local, cluster-wide, or on another node.
-
-A class can be a name. It is stored and sent as its text ``module:qualname``.
-"""
+"""Names of processes: local, cluster-wide, or on another node."""
 
 import sys
 from types import ModuleType
@@ -61,7 +58,7 @@ def class_wire_name(cls: type) -> str:
 def module_of_program() -> str | None:
     """Return the name by which others import ``__main__``: ``shop.worker`` of ``python -m``.
 
-    A script has none.
+    The result is None for a script.
     """
     spec = getattr(sys.modules.get("__main__"), "__spec__", None)
     return None if spec is None else str(spec.name).removesuffix(".__main__")

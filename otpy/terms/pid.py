@@ -2,8 +2,7 @@
 
 Both are values: they can be compared, sorted, hashed and sent. Pids sort in the same order on every
 node (node start, node name, creation bits, number). So nodes with the same view agree on
-``min(pids)``, which is a process of the node that started first. The tags identify the types in
-messages (see ``_distribution/codec/format.py``).
+``min(pids)``, which is a process of the node that started first.
 """
 
 import msgspec

@@ -4,16 +4,9 @@ Rules. The choice is made anew at every tick, from the nodes that are found and 
 time, so no change can be missed. Discovery opens connections and never closes any.
 
 A node that said goodbye because it drains is not dialed until a new incarnation of it says hello.
-If discovery still finds the node, it is nevertheless dialed from time to time, and a new
+If discovery still finds the node, it is nevertheless dialed every ``dial_again`` seconds, and a new
 incarnation answers with its hello. Otherwise a node that is restarted and finds no other node
 itself would never be connected again.
-
-| event                          | effect on a node that drained                           |
-|--------------------------------|---------------------------------------------------------|
-| goodbye                        | do not dial it for ``dial_again`` seconds               |
-| found after that               | dial it once, then wait for the same time again         |
-| hello of the same incarnation  | none                                                    |
-| hello of a new incarnation     | treat it as any other node                              |
 """
 
 from collections.abc import Container, Iterable, Sequence
@@ -156,10 +149,7 @@ class Left(msgspec.Struct):
 
 
 class Dialing(msgspec.Struct):
-    """The nodes that a node dials; ``me`` is its own name.
-
-    A node that drained but is still found is dialed every ``dial_again`` seconds.
-    """
+    """The nodes that a node dials; ``me`` is its own name."""
 
     me: str
     draining: bool = False

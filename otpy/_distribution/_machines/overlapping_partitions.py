@@ -24,13 +24,6 @@ before that one reports it. So
 - a node keeps the session with a member of one of its Raft clusters if it would otherwise be
   connected to no majority of that cluster. Raft needs no fully connected groups, and would stop.
   For the same reason it reconnects to such members when it loses the majority later.
-
-| event                                 | effect                                               |
-|---------------------------------------|------------------------------------------------------|
-| a session begins or ends              | return the nodes to which it may reconnect           |
-| a peer sends its report               | the same                                             |
-| check finds a pair that stayed broken | ``Disconnect`` from the peer that started later      |
-| the same, and Raft needs that peer    | none; ``spared`` has the pair                        |
 """
 
 from collections.abc import Collection, Mapping, Sequence

@@ -1,17 +1,10 @@
-"""The session with one peer. It is up only when both directions have been acknowledged.
+"""The session with one peer.
 
 Each side opens its own connection and sends HELLO on it; the other side answers ACK with the
 session id of the HELLO. The session is up when our HELLO has been acknowledged and the peer's has
 been received. It ends at the first of these events: our connection closes, BYE, a HELLO with
 another id, silence. Frames that arrive before the session is up are kept. Frames of an unknown
 session are not delivered.
-
-| event                             | condition             | effect                           |
-|-----------------------------------|-----------------------|----------------------------------|
-| HELLO                             |                       | ``Up`` if ours was acknowledged  |
-| ACK                               | the id is ours        | ``Up`` if the peer's HELLO is in |
-| data                              | the id is the peer's  | ``Deliver``, or keep until up    |
-| BYE, close, other HELLO, silence  |                       | ``Down``                         |
 """
 
 from typing import Any

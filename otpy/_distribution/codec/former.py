@@ -56,8 +56,8 @@ def formerly[T: Callable[..., Any]](
     One kind of data class can become another without a declaration. A field that a value lacks gets
     its default. In a Raft state, conversions and default factories must be deterministic.
 
-    A durable server's class may also declare its present name. That tells a horde that the class is
-    new, and does not replace a removed class whose states are still saved.
+    A durable server's class may also declare its present name, which marks it as
+    [new to its horde](../values.md#renaming-a-durable-server).
 
     In Raft and in a horde, an older node accepts an unknown field only if it has its default. That
     default must always be the same, like a constant or ``list``, and take at most 200 bytes. In

@@ -1,7 +1,7 @@
 """The timing of a graceful stop, and the list of what the stop has cut short or not saved.
 
-Every share of a stop's time is defined in this file. The code that hosts a supervision tree sets
-the deadline when the stop begins. Under ``otpy run``, the 8 seconds are divided like this:
+The code that hosts a supervision tree sets the deadline when the stop begins. Under ``otpy run``,
+the 8 seconds are divided like this:
 
 | until | who may use the time |
 |---|---|

@@ -8,8 +8,6 @@ nothing for the search, and so are not slowed down.
 A child that is part of a cycle of waits ends at once, as it would in OTP. Some children, such as
 servers that trap exits, are never interrupted by a shutdown. The call of such a child fails with
 "shutdown" instead, but only if no timeout will break the cycle.
-
-Each search also ends the waits that take too long; see ``overdue_waits.py``.
 """
 
 from collections.abc import Generator, Iterator

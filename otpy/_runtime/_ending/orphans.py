@@ -1,9 +1,7 @@
 """Orphans: threads that still run although their process is dead.
 
-If a process is terminated while its thread blocks or computes, it is dead for all other processes
-at once. The thread gets ``ProcessExit`` at its next otpy call. An orphan that makes no such call
-for ``orphan_grace`` seconds is reported once, with its stack: as a warning on the logger
-``otpy.process`` and as the telemetry event ``orphan``.
+Such a thread gets ``ProcessExit`` at its next otpy call. An orphan that makes no such call for
+``orphan_grace`` seconds is reported once, with its stack.
 
 An orphan that continues to compute is interrupted once: ``ProcessExit`` is raised in its own code.
 This is an unusual measure (``_watch/interrupt.py`` says why), so these limits apply:

@@ -8,12 +8,8 @@
 The rows about ``sleep`` and ``receive`` apply to a server that has casts or a ``terminate``. Any
 other server has already ended in such a wait.
 
-A wait without a timeout may be that of an idle worker for its next job, or a payment that is under
-way. otpy cannot tell which, so every such wait gets time. All waits of a node are timed
-concurrently, so twenty idle workers delay a stop no longer than one does.
-
-The server runs its ``terminate`` afterwards. The log names the callback, but the exit code of the
-program stays 0.
+The server runs its ``terminate`` afterwards. "Workers that wait for a job" in ``docs/deploy.md``
+says why a wait without a timeout gets time, and what the user sees.
 """
 
 from collections.abc import Iterable

@@ -10,8 +10,7 @@
 | lingering | lingers for ``orphan_grace`` at most                   | ended                      |
 | ended     | is gone: its names are free, and its links have fired  |                            |
 
-A thread cannot be killed, so a successor could start beside the code of a dead process. Therefore a
-process *lingers* if it has a name in the cluster or holds a term, and dies while code still runs
+A process *lingers* if it has a name in the cluster or holds a term, and dies while code still runs
 for it. It is dead, but its names stay taken, and its links and monitors wait. That code is its own,
 or that of the processes, pool calls and OS processes that end with it.
 """

@@ -1,8 +1,6 @@
 """Python's switch interval, and the warning when it makes otpy's own threads late.
 
-A thread that computes keeps the interpreter's lock for a whole interval, 5 ms by default. Each time
-that one of otpy's threads has waited or used a socket, it queues for the lock behind all of them.
-With dozens of computing threads the node then renews no lease and answers no peer in time.
+"Threads that compute" in ``docs/processes.md`` describes the problem.
 
 The watchdog measures how late it wakes up. Only the share of that time in which this program used
 the processor counts, because a shorter interval does not help on a host that is busy otherwise.

@@ -1,15 +1,11 @@
 """The watchdog: it reports processes that hold a scheduler too long, and terminates them.
 
-A green process that blocks or computes delays all others on its scheduler, and the signals to
-itself. One thread of the node checks each scheduler's ``turn``, which changes with every dispatch.
+One thread of the node checks each scheduler's ``turn``, which changes with every dispatch.
 
-- Unchanged for ``HELD_REPORT_DELAY`` seconds: the watchdog logs one warning on the logger
-  ``otpy.scheduler`` and emits the telemetry event ``scheduler_held``, then ``scheduler_released``
-  when the process lets go. Each check adds the time since the last one, but at most twice the
-  planned interval. So time in which the machine is suspended, or another thread keeps the GIL,
-  hardly counts.
-- Unchanged for ``green_limit`` seconds: the process is interrupted in its own Python code, by the
-  rules of ``interrupt.py`` that make this safe, and exits with ``("green_limit", seconds)``. If it
+- Unchanged for ``HELD_REPORT_DELAY`` seconds: the watchdog reports the process once. Each check
+  adds the time since the last one, but at most twice the planned interval. So time in which the
+  machine is suspended, or another thread keeps the GIL, hardly counts.
+- Unchanged for ``green_limit`` seconds: the process is interrupted (``interrupt.py``). If it
   catches the exception, it is interrupted again as long as it holds the scheduler. C code that does
   not return cannot be ended; an error in the log says so.
 - If either limit is reached and a debugger has paused the program meanwhile, both timers restart.

@@ -1,8 +1,4 @@
-"""The Pykka reference and the proxy of a process that is no Pykka actor.
-
-The reference's inbox is the process's mailbox: ``tell`` sends a message, ``ask`` makes a call, and
-``stop`` ends the process with "normal".
-"""
+"""The Pykka reference and the proxy of a process that is no Pykka actor."""
 
 import threading
 from functools import partial
