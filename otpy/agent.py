@@ -194,9 +194,9 @@ def start_link(
 ) -> Pid:
     """Start an agent whose first state is ``fn(*args)``, linked to the caller.
 
-    With ``green=True`` it runs on the user scheduler, else on a thread of its own. ``name``
-    and the other options are as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or
-    ``StartError`` with what ``fn`` raised. ``Agent.start_link``.
+    With ``green=True`` it runs as a green process, and otherwise on a thread of its own. The other
+    options are as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or ``StartError`` with
+    what ``fn`` raised.
     """
     current_for_blocking("agent.start_link")
     module, arg = _plan("start_link", fn, args, green)
@@ -214,7 +214,7 @@ def start(
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
-    """Start an agent as ``start_link`` does, without a link. ``Agent.start``."""
+    """Start an agent as ``start_link`` does, without a link."""
     current_for_blocking("agent.start")
     module, arg = _plan("start", fn, args, green)
     return gen_server.start(
@@ -229,7 +229,6 @@ def get[T](
 
     ``timeout`` is in seconds, None forever. Raises ``CallTimeout`` (the agent goes on), or
     ``CallExit`` with "noproc" or the agent's exit reason, such as an exception of ``fn``.
-    ``Agent.get``.
     """
     current_for_blocking("agent.get")
     result: T = gen_server.call(agent, request("get", fn, args), timeout)
@@ -239,7 +238,7 @@ def get[T](
 def update(
     agent: Dest, fn: CalledBack[Callable[..., Any]], *args: Any, timeout: Seconds | None = 5.0
 ) -> None:
-    """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
+    """Set the state to ``fn(state, *args)``. Raises as ``get``."""
     current_for_blocking("agent.update")
     gen_server.call(agent, request("update", fn, args), timeout)
 
@@ -252,8 +251,7 @@ def get_and_update[T](
 ) -> T:
     """Call ``fn(state, *args)``, which returns ``(result, new state)``, and return the result.
 
-    Raises as ``get``; another value ends the agent with ("bad_return_value", value).
-    ``Agent.get_and_update``.
+    Raises as ``get``. Any other value ends the agent with ``("bad_return_value", value)``.
     """
     current_for_blocking("agent.get_and_update")
     result: T = gen_server.call(agent, request("get_and_update", fn, args), timeout)
@@ -261,18 +259,18 @@ def get_and_update[T](
 
 
 def cast(agent: Dest, fn: CalledBack[Callable[..., Any]], *args: Any) -> None:
-    """Update the state without waiting; a missing agent is not an error. ``Agent.cast``."""
+    """Update the state without waiting; a missing agent is not an error."""
     gen_server.cast(agent, request("cast", fn, args))
 
 
 def stop(agent: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
-    """End an agent and wait for its end. Raises as ``gen_server.stop``. ``Agent.stop``."""
+    """End an agent and wait for its end. Raises as ``gen_server.stop``."""
     current_for_blocking("agent.stop")
     gen_server.stop(agent, reason, timeout)
 
 
 def child_spec(arg: Callable[[], Any]) -> ChildSpec:
-    """Return the child specification that ``(Agent, fn)`` stands for. ``Agent.child_spec``."""
+    """Return the child specification that ``(Agent, fn)`` stands for."""
     return Agent.child_spec(arg)
 
 

@@ -120,8 +120,8 @@ class ConsumerSupervisor(SupervisorClass, kernel=True):
     instead of waiting for them to finish their events.
 
     If a child fails to start, or crashes and is not restarted, its event goes to the producer's
-    ``handle_failed``. If the supervisor dies, so do the events of all running children, while those
-    for which it had started no child go to the next consumer.
+    ``handle_failed``. If the supervisor dies, the events of all running children go there too,
+    while those for which it had started no child go to the next consumer.
     """
 
     _otpy_drains = True
@@ -291,7 +291,7 @@ class _GreenConsumerDriver(_ConsumerDriver, green=True):
 def start_link(module: type[ConsumerSupervisor], arg: Any, *, name: Any = None) -> Pid:
     """Start a supervisor, linked to the caller; its children are those of its events.
 
-    ``class Printers(ConsumerSupervisor, green=True)`` runs on the user scheduler, which suits green
+    A class with ``green=True`` runs on the thread that green processes share, which suits green
     children. Raises ``BadFlags``, ``AlreadyStarted`` or ``StartError``.
     """
     current_for_blocking("consumer_supervisor.start_link")

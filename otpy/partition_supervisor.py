@@ -248,8 +248,8 @@ def partitions(name: Name) -> int:
 def resize(name: Name, wanted: int) -> int:
     """Stop or start partitions until there are ``wanted``; return the previous number.
 
-    ``PartitionSupervisor.resize!``. Raises ``BadArgument`` for more partitions than at the start.
-    Keys may belong to other partitions afterwards.
+    Keys may belong to other partitions afterwards. Raises ``BadArgument`` for more partitions than
+    at the start. In Elixir, this is ``PartitionSupervisor.resize!``.
     """
     if not is_whole(wanted, 0):
         raise BadArgument(f"resize to {shown(wanted)} partitions; expected an int of at least 0")

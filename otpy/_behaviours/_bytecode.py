@@ -287,10 +287,7 @@ def closure_of(function: FunctionType) -> dict[str, Any]:
 
 
 def constants_of(function: FunctionType) -> dict[str, Any]:
-    """Return those variables of a closure that are known never to change, with their values.
-
-    These are the parameters of outer functions to which no code assigns.
-    """
+    """Return the closure's constants: parameters of outer functions to which no code assigns."""
     import dis
 
     code = function.__code__

@@ -332,10 +332,7 @@ class CallbackModule(ChildClass):
         """Note that the process is about to stop, because its parent has ended with "normal"."""
 
     def _otpy_succeeded_by(self, module: type[Any]) -> "CallbackModule":
-        """Return an object of the class that takes over; the process may have no state yet.
-
-        Raises ``CodeChangeRefused``.
-        """
+        """Return an object of the class that takes over; the process may have no state yet."""
         raise CodeChangeRefused(("not_supported", type(self).__qualname__))
 
     def _otpy_changed_to(

@@ -14,11 +14,7 @@ from otpy.terms.signals import Message, Signal
 
 
 class Ended:
-    """The ended processes of one table, and the notice that wakes its server.
-
-    Of this message at most one is in the server's mailbox. The server calls ``woken`` when it takes
-    it out.
-    """
+    """At most one ``notice`` is in the mailbox. The server calls ``woken`` when it takes it out."""
 
     def __init__(self, server: Pid, notice: Any) -> None:
         self.server = server

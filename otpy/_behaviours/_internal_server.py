@@ -2,9 +2,9 @@
 
 An unknown call is refused with ``CallExit(("unknown_call", request))``; an unknown cast or message
 is only logged. If a reply cannot be sent to the caller's node, the call is refused as well. OTP's
-servers end in such cases. Their children and tables end with them, because of another process's
-mistake. Each request passes ``as_request`` first, so that no user-defined comparison runs in the
-server.
+servers end in such cases, and take their children and tables with them, because of another
+process's mistake. Each request passes ``as_request`` first, so that no user-defined comparison runs
+in the server.
 """
 
 from collections.abc import Iterable, Mapping

@@ -100,9 +100,6 @@ NOW = object()
 ONLY_AT_DEBUG = "not shown; to see it, use --log-level debug, or set the logger 'otpy' to DEBUG"
 
 
-# The error report of a behaviour that does not end gracefully.
-
-
 class Continued(tuple[str, Any]):
     """The last message that reports show if ``handle_continue`` ended the process."""
 
@@ -119,7 +116,6 @@ class OwnItem:
 def report_termination(
     loop: "BehaviourLoop", reason: Any, error: BaseException | None, item: Any
 ) -> None:
-    """Report the end of a behaviour in the log and as a telemetry event."""
     if loop.module._otpy_hides_state:
         _clear_locals(error)
     with Reporting(loop.proc.pid):
@@ -153,7 +149,6 @@ def _clear_locals(error: BaseException | None) -> None:
 def _log_termination(
     loop: "BehaviourLoop", status: dict[str, Any], error: BaseException | None, item: Any
 ) -> None:
-    """Log the end of a behaviour: its reason, last message and state, and the waiting caller."""
     proc, log = loop.proc, LOGS[loop.label]
     why, last = status["reason"], status["message"]
     client = _client(item)
@@ -219,10 +214,7 @@ def _has_supervisor_that_counts(loop: "BehaviourLoop") -> bool:
 def _first_lines(
     loop: "BehaviourLoop", why: Any, error: BaseException | None, item: Any
 ) -> list[str]:
-    """Return the opening lines of a crash report, which say which code has failed and how.
-
-    The first line names the failure, because log viewers group records by their first line.
-    """
+    """The first line names the failure, because log viewers group records by their first line."""
     title = f"{loop.title} {called(loop.proc)} terminating"
     cls = loop.module._otpy_callback_class()
     code = f"{class_name(cls)}.{_failed_callback(loop, cls, error, item)}"
@@ -472,7 +464,6 @@ class BehaviourLoop:
         return self.finishes_on_shutdown and (self.has_terminate or self._has_casts())
 
     def _has_casts(self) -> bool:
-        """Return whether the server is handling a cast of the user's, or has one waiting."""
         proc = self.proc
         if (proc.mailbox or proc.held) and any(map(self.is_cast, queued(proc))):
             return count_casts(proc, has_crashed=False) > 0  # 0 for the next step of a loop
@@ -706,10 +697,7 @@ class BehaviourLoop:
             self.crash(error, item)
 
     def of_parent(self, item: Exit) -> bool:
-        """Return whether ``item`` is the exit of the parent.
-
-        Its ``pid`` may be any value, because any process can send an ``Exit`` as a message.
-        """
+        """``item.pid`` may be any value, because any process can send an ``Exit`` as a message."""
         return isinstance(item.pid, Pid) and item.pid == self.parent
 
     # The end.

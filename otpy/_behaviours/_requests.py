@@ -121,8 +121,7 @@ def checked(reqids: object) -> RequestIds:
 class PendingResponse:
     """A wait for the answer to a request, or for the first answer to those of a collection.
 
-    ``kinds`` are the types of messages that are answers; each has a ``ref``. Raises
-    ``BadArgument`` if ``source`` is neither a request nor a collection.
+    ``kinds`` are the types of messages that are answers; each has a ``ref``.
     """
 
     def __init__(self, what: str, source: Any, kinds: tuple[type, ...], delete: bool) -> None:
@@ -179,10 +178,7 @@ class PendingResponse:
         return take_answer(me, self.entries, self.kinds, reqids.cursor)
 
     def of(self, message: Any) -> tuple[RequestId[Any], Any]:
-        """Return the request that a message answers, and its label.
-
-        Removes the request from the collection if ``delete`` is set.
-        """
+        """Return the request that a message answers, and its label."""
         request, label = self.entries[message.ref]
         if self.reqids is not None and self.delete:
             del self.reqids.by_ref[message.ref]
@@ -209,10 +205,7 @@ class PendingResponse:
 
 
 def deadline_of(me: Process, timeout: Within) -> float | None:
-    """Return the instant at which a wait ends, by the node's clock; None for never.
-
-    Raises ``BadArgument`` unless ``timeout`` is seconds, None or ``("abs", instant)``.
-    """
+    """Return the instant at which a wait ends, by the node's clock; None for never."""
     if timeout is None:
         return None
     if is_tuple(timeout):

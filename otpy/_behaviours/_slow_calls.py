@@ -11,17 +11,14 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 
-# The minimum number of seconds between two reads of a server's stack. Reading a stack gets slower
-# as the number of threads grows.
+# The minimum number of seconds between two reads of a server's stack. Thousands of calls may time
+# out together, and reading a stack gets slower as the number of threads grows.
 STACK_INTERVAL = 0.1
 ADVICE = "If it needs longer, pass a larger timeout= to the call"
 
 
 class StackReads:
-    """The time at which the node last read a server's stack for a timeout hint.
-
-    The reads are rate-limited, because thousands of calls may time out together.
-    """
+    """The time at which the node last read a server's stack for a timeout hint."""
 
     latest = -inf
 

@@ -232,9 +232,6 @@ def await_end(pid: Pid, seconds: float) -> None:
         process.demonitor(ref, flush=True)
 
 
-# ``enter_loop``: a running process becomes a GenServer or another behaviour.
-
-
 def enter_loop(
     module: "type[GenServer[Any]]",
     state: Any,

@@ -1,7 +1,4 @@
-"""Results that the callbacks of a GenServer return.
-
-A state that is left out stays unchanged. ``timeout`` is seconds or a ``timedelta``.
-"""
+"""Results that the callbacks of a GenServer return."""
 
 import enum
 from collections.abc import Awaitable

@@ -393,9 +393,6 @@ def async_info(stage: Dest, message: Any) -> None:
     cast(stage, Inform(message))
 
 
-# Iterables as producers.
-
-
 class _Reading:
     """The state of a producer made of an iterable."""
 
@@ -480,9 +477,6 @@ def from_enumerable(
     module = _GreenFromEnumerable if green else _FromEnumerable
     options = {"dispatcher": dispatcher, "demand": demand}
     return gen_server.start_link(module, _Start(events, options), name=name)
-
-
-# Streams: a thread, a process or a coroutine as the consumer.
 
 
 def stream(producers: Dest | list[Any], **options: Unpack[SubscriptionOptions]) -> Stream[Any]:

@@ -1,7 +1,5 @@
 """The consumer's side of a stage: it subscribes, handles events, and asks for more.
 
-It has an ``Intake`` of ``_machine.py`` for each subscription.
-
 Without ``max_deliveries``, confirmations cost almost no messages. They travel with the requests for
 more events, or follow after ``CONFIRM_DELAY``. The producer needs exact numbers only when the
 consumer ends, and gets them from ``last_signals``, even after a kill.
@@ -45,8 +43,6 @@ Role = Literal["producer", "consumer", "producer_consumer"]
 
 
 class ConsumingLoop(Loop):
-    """The part of a stage's loop that takes events."""
-
     __slots__ = (
         "again",
         "dispatcher",
@@ -249,7 +245,6 @@ class ConsumingLoop(Loop):
         return None
 
     def _handled(self, upstream: Upstream, count: int) -> None:
-        """Ask for more events, and confirm those that were handled."""
         intake = upstream.intake
         demand = intake.handled(count)
         intake.open += demand

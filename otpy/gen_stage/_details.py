@@ -81,9 +81,6 @@ def _handling(upstream: Upstream) -> int:
     return max(0, upstream.options.max_demand - intake.open - intake.size - intake.done)
 
 
-# The stage that a pipeline waits for.
-
-
 def _awaited(node: Node, pid: Pid) -> tuple[Any, str]:
     """Follow the pipeline from a stage to the one that must act next, and say what it must do."""
     seen: set[Any] = set()

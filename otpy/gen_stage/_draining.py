@@ -41,8 +41,6 @@ STALL_TIMEOUT = 2.0  # seconds without progress that end a drain which no superv
 
 
 class DrainingLoop(ProducingLoop):
-    """The part of a stage's loop that ends it gracefully."""
-
     __slots__ = ("draining", "progress")
     keeps_asking = False  # True if it goes on asking for the events of a manual subscription
 

@@ -1,8 +1,6 @@
 """The process of a stage: a GenServer's loop that also passes events.
 
-``StageLoop`` takes the items of the mailbox and the results of callbacks. Its bases do the rest:
-``_consuming.py``, ``_producing.py`` and ``_draining.py``. ``_messages.py`` has the messages between
-stages. Each side monitors the other, and the consumer's monitor names the subscription.
+Each side of a subscription monitors the other, and the consumer's monitor names the subscription.
 
 A callback runs at most once for each item of the mailbox. What remains to be done then, such as the
 next list of events or a request to the producer's own code, is one more item (``MORE``), so other
@@ -64,8 +62,6 @@ from otpy.terms.values import type_of
 
 
 class StageLoop(DrainingLoop):
-    """The loop of a stage."""
-
     __slots__ = ("__weakref__",)
     title = "GenStage"
     results = "Emit, NoReply"

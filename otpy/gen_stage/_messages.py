@@ -1,16 +1,7 @@
 """The messages between stages, and the subscriptions that they belong to.
 
-| message     | from        | to          | meaning                                                |
-|-------------|-------------|-------------|--------------------------------------------------------|
-| ``Subscribe`` | consumer  | producer    | a new subscription, still without demand               |
-| ``Ask``     | consumer    | producer    | send ``demand`` more events; ``handled`` ones are done |
-| ``Progress`` | consumer   | producer    | what has become of the events that were sent           |
-| ``Events``  | producer    | consumer    | events that were asked for                             |
-| ``Cancel``  | any process | producer    | end the subscription                                   |
-| ``Closed``  | producer    | consumer    | no more events come                                    |
-| ``Leave``   | consumer    | producer    | the consumer takes no more                             |
-| ``Drain``   | either      | the other   | the sender is being shut down                          |
-| ``Flush``   | producer    | consumer    | an earlier stage waits for the events sent so far      |
+A consumer sends ``Subscribe``, ``Ask``, ``Progress`` and ``Leave``, and a producer sends
+``Events``, ``Flush`` and ``Closed``. Either may send ``Drain``.
 """
 
 from typing import Any, ClassVar, Literal
@@ -59,7 +50,7 @@ class Options(msgspec.Struct, frozen=True):
 
 
 class Subscribe(msgspec.Struct, Notice, frozen=True):
-    """A new subscription of the process ``consumer``.
+    """A new subscription of the process ``consumer``, still without demand.
 
     With ``alias`` the reference is an alias of the consumer, to which events are sent. So none can
     arrive after the subscription has ended.
@@ -107,7 +98,7 @@ class Events(msgspec.Struct, Notice, frozen=True):
 
 
 class Cancel(msgspec.Struct, Notice, frozen=True):
-    """A request to end a subscription."""
+    """A request to a producer to end a subscription. Any process may send it."""
 
     ref: Ref
     reason: Any

@@ -64,8 +64,6 @@ def read_message(message: UnreadMessage) -> Any:
 
 
 class UnreadEvent:
-    """An event that has gaps."""
-
     def __init__(self, event: Any) -> None:
         self.event = event
 

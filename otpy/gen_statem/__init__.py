@@ -154,16 +154,20 @@ wait_response = waits_as("gen_statem", gen_server.wait_response)
 
 
 class GenStatem(CallbackModule, Generic[S, D]):
-    """The base class of state machines, with the types of state and data:
-    ``class Door(GenStatem[str, int], callback_mode="handle_event_function")``.
+    """The base class of state machines.
 
-    Class options: ``callback_mode``, which must be given: "handle_event_function" for one
-    ``handle_event``, "state_functions" for a method per state, where the state is a str and the
-    method's name: ``def open(self, event_type, content, data)``. ``state_enter=True`` for a call
-    with ``Enter(old_state)`` at the start, when the state changes and when it is repeated.
-    ``name``, ``green``, ``interrupt``, ``terminate_on_shutdown`` and the options of a child, such
-    as ``restart``, are as for a GenServer. A class with an ``async def`` callback runs as a task on
-    the node's event loop.
+    To have the types of state and data checked, write ``GenStatem[str, int]``. The class options
+    are these:
+
+    - ``callback_mode`` is required. With "handle_event_function", ``handle_event`` gets all events.
+      With "state_functions", each state is a str that names its method, as in
+      ``def open(self, event_type, content, data)``.
+    - ``state_enter=True`` adds a call with ``Enter(old_state)`` at the start, when the state
+      changes and when it is repeated.
+    - ``name``, ``green``, ``interrupt``, ``terminate_on_shutdown`` and the options of a child, such
+      as ``restart``, are as for a ``GenServer``.
+
+    A class with an ``async def`` callback runs as a task on the node's event loop.
     """
 
     callback_mode: ClassVar[str | None] = None

@@ -67,8 +67,6 @@ def _accepts(is_task: bool, module: Any) -> bool:
 
 
 class StatemLoop(BehaviourLoop):
-    """The loop of one state machine."""
-
     __slots__ = ("engine", "instances", "timers")
     title = "State machine"
     secret = "data"

@@ -102,8 +102,6 @@ class Worker:
 
 
 class Pool(InternalServer[Dispatcher], green=False):
-    """The server of a pool."""
-
     title = "Pool"
     log = LOG
     supervises = True

@@ -11,8 +11,6 @@ from typing import Any
 
 
 class StreamWindow:
-    """The state of one stream."""
-
     __slots__ = ("_came", "_given", "_inputs", "_ordered", "_results", "_room", "_taken", "ended")
 
     def __init__(self, max_concurrency: int, ordered: bool) -> None:

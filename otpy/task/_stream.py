@@ -1,8 +1,8 @@
 """``async_stream``: the iterator in the consumer, and the process that runs the tasks.
 
-The consumer takes inputs and yields results, in the order that ``task/_machine.py``
-decides. A second process, the stream's monitor, starts the tasks, links to them if they are to be
-linked, and enforces their timeouts, even while the consumer does something else. Rules:
+The consumer takes inputs and yields results, in the order that ``_machine.py`` decides. A second
+process, the stream's monitor, starts the tasks, links to them if they are to be linked, and
+enforces their timeouts, even while the consumer does something else. Rules:
 
 - The consumer fetches results with calls, so they never enter its mailbox.
 - The monitor traps exits if the consumer did at the start. Otherwise a linked task that fails ends

@@ -85,7 +85,6 @@ class Casts:
         return any(map(loop.is_cast, queued(proc))) or _is_handling_cast(loop)
 
     def _is_endless(self, proc: Process) -> bool:
-        """Return whether a server has gone on casting to itself for ``OWN_CASTS_TIME``."""
         if (own := proc.own_cast) is not None and proc not in self._endless:
             now = self.node.clock.now()
             last, since = self._own.get(proc, (own, now))

@@ -94,11 +94,9 @@ class Child(msgspec.Struct, eq=False):
                 self.failures = 0
 
     def stands_by(self) -> None:
-        """Note that a singleton waits for its turn."""
         self.is_starting = False
 
     def leads(self) -> None:
-        """Note that a singleton's start has succeeded."""
         self.is_starting = False
         self.is_taking_over = False
 
@@ -192,7 +190,6 @@ class Restarts(msgspec.Struct):
             one.pid = None
 
     def waits(self, child: Child) -> None:
-        """Record that a child starts when the pause of a sibling is over."""
         child.restarting = True
 
     def exited(self, pid: Pid, reason: Any, now: float, draw: float = 0.0) -> list[Step]:
@@ -312,7 +309,6 @@ class Dynamic(msgspec.Struct):
         child.restarting = True
 
     def forget(self, child: Child) -> None:
-        """Remove a child that was terminated, or that ended and is not restarted."""
         if child.pid is not None:
             self.children.pop(child.pid, None)
         child.restarting, child.paused_until = False, None

@@ -23,10 +23,7 @@ MIN_KEPT_CLAIMS = 1_000  # the number of claims at which the claims of dead proc
 
 
 def leave(node: Node, top_supervisor: Pid, when: Callable[[], bool] = lambda: True) -> None:
-    """Mark a supervision tree as about to stop, so that it takes over no more leadership.
-
-    The mark applies at once or, if ``when`` is given, as soon as ``when()`` returns true.
-    """
+    """Mark a supervision tree as leaving, from the moment at which ``when()`` returns true."""
     claims = node.own(Claims)
     running = {pid: test for pid, test in claims.leaving.items() if pid in node.procs}
     claims.leaving = {**running, top_supervisor: when}
@@ -101,7 +98,6 @@ class Claim:
         return self.is_exempt or proc is None or not is_leaving(proc)
 
     def leads(self) -> None:
-        """Note that the process has got the name, or has been elected."""
         self.node.own(Claims).leaders[self.key] = self
 
     def follows(self) -> None:

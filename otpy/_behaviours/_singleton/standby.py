@@ -1,7 +1,7 @@
 """Registration of ``Global`` and ``Via`` names, and standbys: children that wait for such a name.
 
-If another process holds the cluster-wide name of a supervised child, the child does not fail. It
-becomes a standby: it has a pid and is linked, but runs ``init`` only after it gets the name.
+A supervised child whose cluster-wide name is taken becomes a standby: it has a pid and is linked,
+but runs ``init`` only after it gets the name.
 
 A standby takes over at once from a holder that crashed. After a graceful end it first waits for the
 ``takeover_pause`` of its node, because the standby's own stop may be on its way as well. In a tree
@@ -301,10 +301,7 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
 
 
 def _decline(loop: "BehaviourLoop", standby: Standby) -> None:
-    """Leave a free name to the other nodes.
-
-    If the name has a quorum, the standby has already been granted the lease, and gives it back.
-    """
+    """Leave a free name to the other nodes. If the name has a quorum, give its lease back."""
     LOG.info("%r does not take over the name %r: it is about to stop", loop.proc.pid, standby.key)
     if isinstance(loop.name, Global) and loop.name.quorum is not None:
         standby.service.decline(standby.key, standby.pid)

@@ -1,4 +1,4 @@
-"""Functions that all kinds of supervisors share: to start, stop, list and report children."""
+"""Starts, stops, lists and reports the children of all kinds of supervisors."""
 
 import logging
 import threading

@@ -1,7 +1,4 @@
-"""The pause before a child's restart: its timer, and the problem of a child that keeps failing.
-
-``_machines/supervision.py`` decides on the pauses.
-"""
+"""The timer of the pause before a restart, and the problem of a child that keeps failing."""
 
 from logging import ERROR
 from typing import Any

@@ -31,10 +31,7 @@ class SupervisorServer[S: Restarts | Dynamic](InternalServer[S]):
         return list(state.children.values())
 
     def flags_of[F](self, module: Any, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
-        """Return the result of a supervisor class's ``init``, or ``given`` if there is no class.
-
-        A result of the wrong type becomes a ``Stop`` with OTP's reason.
-        """
+        """Return the result of a supervisor class's ``init``, or ``given`` if there is no class."""
         flags = given if module is None else self._timed_init(module, given)
         if isinstance(flags, (kind, Ignore)):
             return flags

@@ -113,10 +113,7 @@ def _takes_all_time(proc: Process | None, child: Child) -> bool:
 
 
 def await_ends(monitors: dict[Ref, Pid], seconds: float) -> bool:
-    """Wait up to ``seconds`` for the monitored processes to end; return whether all have ended.
-
-    Each process that ends is removed from ``monitors``.
-    """
+    """Remove processes from ``monitors`` as they end; return whether all have ended in time."""
     until = process.monotonic_time() + seconds
     with suppress(ReceiveTimeout):
         while monitors:

@@ -11,14 +11,8 @@ process, whose ``terminate`` then gets the new values.
 | events of ``NextEvent``, in their order      | front of ``queue``             |
 | postponed events, after a change of state    | ``queue``, behind those        |
 | events inserted earlier, not yet handled     | ``queue``, behind those        |
-| timeouts of 0 seconds, in the order of start| ``due``                        |
-| messages and expired timeouts               | the process's mailbox          |
-
-| timeout        | is cancelled by                          |
-|-----------------|------------------------------------------|
-| ``StateTimeout``| a change of state                        |
-| ``EventTimeout``| any event                                |
-| ``NamedTimeout``| only actions with its name               |
+| timeouts of 0 seconds, in the order of start | ``due``                        |
+| messages and expired timeouts                | the process's mailbox          |
 
 Setting a running timeout restarts it. If a list has several actions on one timeout, only the last
 counts. A timeout that is cancelled or restarted never fires, even if its time has passed. The
@@ -98,8 +92,6 @@ class Invoke:
 
 @dataclass(slots=True)
 class Answer:
-    """Send a reply."""
-
     reply: Reply
 
 
@@ -151,10 +143,7 @@ class Bad(Exception):
 
 
 class Statem:
-    """A state machine.
-
-    ``accepts`` returns whether a class may become the callback module.
-    """
+    """``accepts`` returns whether a class may become the callback module."""
 
     def __init__(
         self,
