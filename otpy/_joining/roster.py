@@ -54,7 +54,6 @@ class Row(Entry, frozen=True):
 
 
 def proof_of(row: Row, cluster: str, signing_key: bytes) -> str:
-    """Return a row's signature, made with the cookie's key."""
     signed = "\0".join([cluster, row.name, row.address])
     return hmac.digest(signing_key, signed.encode(), "sha256").hex()
 

@@ -72,7 +72,6 @@ class Dns:
         _dnspython()
 
     def open(self, here: Here) -> "OpenDns":
-        """Prepare the look-ups of a node."""
         return OpenDns(self, here)
 
     def __repr__(self) -> str:
@@ -98,8 +97,6 @@ def _resolver(config: Dns) -> "Resolver":
 
 
 class OpenDns(GuessesNames):
-    """The look-ups of one node."""
-
     def __init__(self, config: Dns, here: Here) -> None:
         self.config = config
         self.clock = here.clock

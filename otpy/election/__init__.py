@@ -16,14 +16,9 @@ At the end of the term, a coroutine is cancelled. A plain function ends the next
 one of otpy's functions, such as ``process.sleep``. If the child ends by itself, so does the term,
 and the supervisor applies the child's ``restart`` and ``backoff`` as usual.
 
-The child, and every process that it starts with a link, can call ``election.lease()`` and
-``election.resign()``.
-
 If the child is a server, ``election.call`` reaches it from any connected node. The pid that the
 supervisor lists belongs to a proxy, which forwards only calls and casts. For other messages, give
 the receiver a ``Global`` name.
-
-A ``Task`` with ``election=`` restarts after a pause even if it has returned normally.
 
 ## What ends with a term
 

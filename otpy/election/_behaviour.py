@@ -113,7 +113,6 @@ class LeaderLoop(Loop):
         return Claim(self.proc, _identity(election), subject, self.code())
 
     def code(self) -> str:
-        """Return the name of the code that runs while this process leads, such as its class."""
         return class_name(type_of(self.module))
 
     def answer_starter(self, ok: bool, value: Any) -> None:
@@ -411,7 +410,6 @@ OPTION_TYPES: dict[str, tuple[type, ...]] = {
 
 
 def _option(cls: type, name: str) -> Any:
-    """Return the value of a leader's class option."""
     for base in cls.__mro__:
         own = vars(base)
         if name in own and isinstance(value := plain_number(own[name]), OPTION_TYPES[name]):
@@ -544,7 +542,6 @@ class Leader(GenServer[S], Generic[S]):
 
 
 def store_election(election: Election) -> StoreElection:
-    """Return the election as its elector uses it."""
     if isinstance(election, Global):
         return GlobalElection(election.name, election.quorum)
     return election

@@ -53,8 +53,6 @@ class KnownLeader:
 
 
 class KnownLeaders:
-    """The leaders that the processes of one node call."""
-
     def __init__(self) -> None:
         self._by_name: dict[Any, list[KnownLeader]] = {}  # an election may have no hash
 

@@ -129,8 +129,6 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
 
 
 class ChildCandidate(Leader[Child], InternalServer[Child], hide_state=True):
-    """The process that takes part in the election for a child."""
-
     _otpy_loop = CandidateLoop
     _otpy_kind = "pooled"
     supervises = True

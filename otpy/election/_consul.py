@@ -4,12 +4,6 @@ Consul ends the session of a silent holder after once to twice its ttl, and free
 candidate has nothing in the store. Its watch is one request for each ttl, which also shows that the
 agent answers. When the key is free, the candidate makes a session.
 
-| method    | requests                                                                |
-|-----------|-------------------------------------------------------------------------|
-| `acquire` | read the key; if it is free, make a session and lock the key with it    |
-| `renew`   | renew the session, which says nothing about the key; read the key       |
-| `release` | unlock the key, which frees it at once; end the session                 |
-
 A session also ends before its time when its agent leaves the cluster, as in a restart, and the
 holder may not learn of that. So each session has a *lock delay* as long as a term: if it ends while
 it holds the key, nobody gets the key for that long.
@@ -195,8 +189,6 @@ FREE = Key(None, "", 0)
 
 
 class Api:
-    """The requests about one key."""
-
     def __init__(self, election: Consul, now: Now) -> None:
         self.http = election.connection()
         self.name, self.ttl, self.now = election.name, election.seconds, now

@@ -5,13 +5,6 @@ the others wait in order of age. The keys are those of ``etcdctl elect`` and of 
 ``client/v3/concurrency``: ``NAME/`` and the lease in hex; the value is the candidate. So their
 candidates and otpy's can take part in one election.
 
-| method                | requests                                                       |
-|-----------------------|----------------------------------------------------------------|
-| ``acquire``, at first | grant a lease; write the key and read the queue                |
-| ``acquire``, later    | keep the lease alive; read the queue if etcd has changed since |
-| ``renew``             | keep the lease alive; read the queue                           |
-| ``release``           | revoke the lease, which deletes the key                        |
-
 Every read is linearizable: a member without a quorum cannot answer it. The token is the revision
 of etcd at which the key was created.
 
@@ -306,8 +299,6 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A key of the queue."""
-
     key: bytes
     candidate: str
     lease: int

@@ -143,24 +143,18 @@ class Replaceable(StoreElection, WithLock):
 
 @dataclass(frozen=True, repr=False, init=False)
 class Postgres(Replaceable, postgres.PostgresElection):
-    """The election for a URL of PostgreSQL."""
-
     def _real(self) -> StoreElection:
         return postgres.Postgres(self.name, self.url, self.ttl, self.direct, schema=self.schema)
 
 
 @dataclass(frozen=True, repr=False)
 class MySQL(Replaceable, mysql.MySQL):
-    """The election for a URL of MySQL."""
-
     def _real(self) -> StoreElection:
         return mysql.MySQL(self.name, self.url, self.ttl)
 
 
 @dataclass(frozen=True, repr=False)
 class Sqlite(Replaceable, ServerElection):
-    """The election for a file of SQLite."""
-
     path: str
     ttl: Seconds
     schema: str | None

@@ -180,8 +180,6 @@ class KubernetesLease(StoreElection):
 
 
 class Api:
-    """The requests about one Lease."""
-
     def __init__(self, election: KubernetesLease, now: Now) -> None:
         self.http = election.connection()
         self.name, self.now = election.name, now

@@ -53,8 +53,6 @@ MYSQL_NOT_SUPPORTED = 1235  # the number of an error; Galera has no named locks
 
 
 class PostgresLockSession(LockSession):
-    """A session with an advisory lock."""
-
     def __init__(self, url: Url, schema: str | None, name: str) -> None:
         self.database = database_of(url)
         self.schema = schema
@@ -117,8 +115,6 @@ class PostgresLockSession(LockSession):
 
 
 class MySQLLockSession(LockSession):
-    """A session with a named lock."""
-
     def __init__(self, url: Url, name: str) -> None:
         self.dialer = primary_of(url)
         self.name = name

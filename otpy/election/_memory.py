@@ -21,8 +21,6 @@ CHANGED = "otpy_election_changed"
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """The key of an election in the store."""
-
     candidate: str
     token: int
     until: float
@@ -139,8 +137,6 @@ class MemoryStore(Store[int]):
 
 
 class MemoryWatch(Watch):
-    """The wait for a key to be freed."""
-
     def __init__(self, election: Memory) -> None:
         self.election = election
 

@@ -116,9 +116,6 @@ class MySQL(ServerElection, WithLock):
 
     This needs PyMySQL: ``pip install 'otpy-actors[mysql]'``.
 
-    MySQL has no notifications, so a node checks about ten times a second whether a leader has
-    stopped.
-
     After a restore or a failover to an asynchronous replica, two processes may lead for up to a
     ``ttl``. Fencing tokens follow the database's clock, so they keep growing after a loss of data,
     unless that clock is set back.

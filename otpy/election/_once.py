@@ -89,8 +89,6 @@ class NotElected:
 
 
 class Turn(ChildCandidate):
-    """The candidate that waits for this node's turn to run the function."""
-
     # Unlike a leader, this candidate may be elected even while its tree drains or stops, because
     # the supervisor's start is waiting for the function's turn.
     is_leadership = False

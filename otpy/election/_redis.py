@@ -131,8 +131,6 @@ class Redis(ServerElection):
 
 
 class Call(NamedTuple):
-    """One call of the script."""
-
     name: str
     what: str
     candidate: str

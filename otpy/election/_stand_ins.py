@@ -37,8 +37,6 @@ class StandInStore(MemoryStore, RowStore):
 
 
 class StandIn(Memory):
-    """An in-memory election that replaces an election in a database."""
-
     def store(self, candidate: str, now: Now) -> StandInStore:
         return StandInStore(self, candidate, now)
 

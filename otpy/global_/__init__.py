@@ -13,8 +13,6 @@ which a majority of the nodes must keep granting.
   nodes may still return the dead pid for a moment, and a call to that pid fails with "noproc".
 - While a node is out of reach, the other nodes do not see its names. The names return when the node
   reconnects.
-- If two holders meet after a network split, the holder on the node that started first keeps the
-  name.
 - While a name is held with a quorum, a registration without a quorum is refused, and vice versa.
   The two sides of a split cannot check that, so define a name with a quorum once, and import it
   everywhere.

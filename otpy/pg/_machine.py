@@ -127,8 +127,6 @@ class Discover:
 
 @dataclass(slots=True)
 class Send:
-    """Send a message to the scope's process on another node."""
-
     pid: Pid
     message: Message
 

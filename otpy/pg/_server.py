@@ -183,8 +183,6 @@ def begin_monitor[T](scope: Scope, begin: Callable[[Ref, Pid], T]) -> tuple[Ref,
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """A call that lets processes of this node join a group."""
-
     key: Key
     pids: list[Pid]
 

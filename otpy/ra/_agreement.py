@@ -1,13 +1,9 @@
 """The messages between the appliers of a cluster, by which all have one state or say why not.
 
-They exchange one kind of message, the ``Status``, and only when there is a reason:
-
-| subject                         | rules                                                          |
-|---------------------------------|----------------------------------------------------------------|
-| the results of commands         | ``ra/_machines/results.py``                                    |
-| the comparison of states        | ``ra/_machines/comparison.py``, ``_state_checks.py``           |
-| the check of a replay           | ``_replay_checks.py``                                          |
-| format 2, versions of a machine | the leader puts them in force when every member has them       |
+They exchange one kind of message, the ``Status``, and only when there is a reason: the result of a
+command (``_machines/results.py``), a comparison of states (``_state_checks.py``), or the check of a
+replay (``_replay_checks.py``). The leader puts format 2 or a new version of the machine in force
+when every member has it.
 
 A member that cannot apply the next entry *stops*: it reports why, and refuses queries. It still
 votes and stores the log, so the others go on. It tries again, and it hands leadership over.

@@ -3,18 +3,7 @@
 It is apart from the member's own process, so a command or a query that takes long delays neither
 heartbeats nor elections. It answers callers itself.
 
-A committed entry waits here until its result is known to be the same on all members. The process
-has these further parts:
-
-| file                  | job                                                  |
-|-----------------------|------------------------------------------------------|
-| ``_agreement.py``     | agrees with the other members on results             |
-| ``_answers.py``       | answers callers                                      |
-| ``_copies.py``        | takes snapshots and checkpoints                      |
-| ``_effects.py``       | carries out effects, and calls the other callbacks   |
-| ``_replay_checks.py`` | compares a replayed state with the original one      |
-| ``_state_checks.py``  | compares the state with those of the other members   |
-| ``_watches.py``       | turns timers and the ends of processes into commands |
+A committed entry waits here until its result is known to be the same on all members.
 
 When the member stops gracefully, the process writes a checkpoint. A restart then applies nothing
 again.
@@ -146,8 +135,6 @@ def activity_text(what: Any) -> str:
 
 @dataclass(slots=True)
 class Setup:
-    """The arguments of an applier."""
-
     member: Pid
     origin: Origin
     code: bytes  # the digest of the machine's code

@@ -33,8 +33,6 @@ class Query(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class AuxCommand:
-    """Give a command to the machine's ``handle_aux``."""
-
     command: Any
     caller: From | None = None
 

@@ -6,8 +6,6 @@ the member applies the log instead. So no checkpoint is synced.
 The same store has the mark of a member that has stopped because its state differs. Nothing
 else records that, so the mark is synced. It also has the digest of each member's recent state,
 which ``_state_record.py`` describes.
-
-There are two stores, as for the log: files, and their twin in memory for tests.
 """
 
 import hashlib
@@ -117,8 +115,6 @@ def _read(data: bytes, uid: str) -> Snapshot | None:
 
 
 class CheckpointFiles(Checkpoints):
-    """Checkpoints as files in a folder."""
-
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._digest_paths: dict[str, Path] = {}  # making a path takes longer than a small digest

@@ -20,8 +20,6 @@ LOG = logger("otpy.ra")
 
 
 class Copies:
-    """The part of an applier that copies the state."""
-
     def __init__(self, applying: "Applying") -> None:
         self.applying, self.replicated, self.node = applying, applying.replicated, applying.node
         self.cluster, self.uid = applying.cluster, applying.uid

@@ -5,11 +5,8 @@ When a write is there, this thread sends what it promises, which saves a change 
 notifies the member. Other work on the store, such as a new member, keeps its place among the
 writes.
 
-| error              | effect                                                                   |
-|--------------------|--------------------------------------------------------------------------|
-| the disk is full   | the writes wait, and are tried again until there is space                |
-| any other          | the store is not used again; its members end, because nobody knows what  |
-|                    | the disk has                                                             |
+While the disk is full, the writes wait and are tried again. After any other error the store is not
+used again, and its members end, because nobody knows what the disk has.
 """
 
 import logging

@@ -1,8 +1,6 @@
 """Stores for the logs of a node's members: one store for all clusters of the node.
 
 ``write`` puts all that waits on the disk atomically, so a crash leaves all of it or nothing.
-There are two stores: ``SqliteStore`` for use, and ``MemoryStore`` for tests, which can refuse,
-lose and tear writes.
 """
 
 from abc import ABC, abstractmethod

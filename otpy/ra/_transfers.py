@@ -37,8 +37,6 @@ _read_head = msgspec.msgpack.Decoder(Head).decode
 
 
 class Transfers:
-    """The snapshots that a member sends and receives."""
-
     def __init__(self, addresses: Addresses, raft: Raft, disk: Disk) -> None:
         self.addresses, self.raft, self.disk = addresses, raft, disk
         self.sending: dict[str, Pid] = {}

@@ -12,15 +12,4 @@ So an old transaction has committed before the new term, or the sweep has rolled
 fails its check. Marks do not block each other. They are released when their transaction ends, so
 they also work through a connection pooler. The claim of a cron job takes the place of a lease, and
 ``cron/_fence.py`` has its part.
-
-| file | has |
-|---|---|
-| ``mark.py``, ``sweep.py`` | the SQL of the two rules |
-| ``places.py`` | which database a connection leads to, and with what rights |
-| ``leases.py`` | what the node knows about the terms of the calling code |
-| ``guard.py`` | the steps around each statement and commit, for all libraries |
-| ``statements.py`` | patterns of SQL |
-| ``for_*.py`` | the guards for SQLAlchemy, Django and plain connections |
-| ``hooks.py`` | every change that the fence makes to Python and to other libraries |
-| ``api.py`` | ``election.fence`` |
 """

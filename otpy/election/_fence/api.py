@@ -52,16 +52,15 @@ def fence(database: object) -> None:
 
     **Statements.** The fence adds one round trip to each transaction, or two to each statement with
     autocommit. A statement that cannot run in a transaction, such as ``VACUUM``, only gets a check
-    of the lease. A procedure that commits first runs up to its ``COMMIT`` and is rolled back, and
-    then runs in that way too, unless you have called this function.
+    of the lease. So does a procedure that commits, after a first attempt that is rolled back at its
+    ``COMMIT``. If you have called this function, such a procedure fails instead.
 
     Send ``SET TRANSACTION`` first and by itself. On a plain connection, send it and a leading
     ``LOCK TABLE`` before you call this function.
 
     otpy does not see what you send on the driver's own connection, nor a ``COMMIT`` inside a script
     of several statements. So use those only in a transaction that has already sent an ordinary
-    statement. In a term, a two-phase transaction raises ``BadArgument``, and so does a statement
-    in a pipeline of psycopg with autocommit.
+    statement.
 
     A new leader ends the whole connection of an old transaction. Very rarely, a pool has just
     handed that connection to other code, which then fails.

@@ -87,7 +87,6 @@ def _guard(database: Any) -> DjangoGuard | None:
 
 
 def execute(method: Method, cursor: Any, *args: Any, **named: Any) -> Any:
-    """Call a method of a cursor that sends a statement."""
     database = cursor.db
     if database.vendor == "postgresql" and len(checked := _CHECKED[database.alias]) < len(PLACES):
         DjangoGuard(database, Transaction()).check_rights(checked)

@@ -69,7 +69,6 @@ class Transaction:
         self.is_committing = False
 
     def begin(self) -> None:
-        """Reset this record for the connection's next transaction."""
         self.marks = []
         self.may_have_older_savepoint = False
         self.may_have_query = False

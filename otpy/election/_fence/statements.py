@@ -1,7 +1,4 @@
-"""What a statement looks like.
-
-These patterns are no parser of SQL, so a statement gets a mark unless it is plainly harmless.
-"""
+"""Patterns of SQL. They are no parser, so a statement gets a mark unless it is plainly harmless."""
 
 import re
 from contextlib import suppress

@@ -11,13 +11,4 @@ election from costing another its lease:
 - A connection that hangs is replaced as soon as another request can wait for it no longer.
 
 Stores and watches wait only for messages here, so an election needs no thread either.
-
-| file | has |
-|---|---|
-| ``service.py`` | the base of the two kinds of process that elections share |
-| ``jobs.py`` | the requests that wait for a connection, and their order |
-| ``pool.py`` | the process that gives jobs to connections |
-| ``client.py`` | how a store makes a request |
-| ``listener.py`` | the process that learns of released keys, and the watch that uses it |
-| ``stores.py`` | what the stores that use these have in common |
 """

@@ -70,8 +70,6 @@ class Worker:
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """Tells a worker to connect."""
-
     until: float
 
 

@@ -26,8 +26,6 @@ class Question:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """A service's answer to a question."""
-
     question: Question
     value: Any
 
@@ -82,8 +80,6 @@ class Service(ABC):
 
 
 class Services:
-    """The services of one node."""
-
     def __init__(self) -> None:
         self.running: dict[Hashable, Service] = {}
         self._lock = RLock()

@@ -7,10 +7,4 @@ reached the database and has a candidate ready can bid, and its bids expire if i
 A bid is first only *planned*. Other nodes count it as the bidder's, so that nodes that arrive
 together divide the work before anything moves. The bidder then makes it *firm*, and the leader
 makes way. A bid never elects anybody: one that is late or lost costs a takeover at most.
-
-| file | has |
-|---|---|
-| ``bids.py`` | the format of a bid, and the choice of the elections to bid for |
-| ``balancer.py`` | the process that reads the table, bids, and asks leaders to make way |
-| ``store.py`` | the delay with which a candidate leaves a free key to another node |
 """

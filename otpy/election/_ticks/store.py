@@ -38,8 +38,6 @@ def election_of(node: Node, name: Any) -> "TickElection":
 
 @dataclass(frozen=True, repr=False)
 class TickElection(StoreElection):
-    """An election whose row lasts only as long as its term."""
-
     election: StoreElection
 
     @property

@@ -1,14 +1,5 @@
 """The holders of leases, as reported to one node.
 
-| event                    | effect                                                           |
-|--------------------------|------------------------------------------------------------------|
-| held                     | add the holder, with the token it asked for                      |
-| gone                     | remove the holder; notify the watchers if there is no other      |
-| node down                | the same for every lease held on that node                       |
-| monitor                  | add the watcher, or notify it at once if the name has no holder  |
-
-For the last ``MAX_REASONS`` free names, the table remembers why the last holder is gone.
-
 Only the holder knows whether its lease is valid. If two processes are reported to hold a name, the
 lease of the one with the lesser token has expired, but its end has not been reported yet.
 """

@@ -265,8 +265,6 @@ MAX_FREED_NAMES = 1024  # free names for which the last holder and its exit reas
 
 
 class Request(msgspec.Struct):
-    """A registration that this node has not answered yet."""
-
     registration: Registration
     asked: str  # the coordinator, or the node of a remote process
     missing: dict[str, None] | None = None  # nodes still to answer; None before the grant

@@ -109,7 +109,6 @@ class Elections(State):
         self.send(ask.sender, PreVote(self.term, self.me, ask.poll, granted))
 
     def on_pre_vote(self, answer: PreVote) -> None:
-        """Count an answer of the latest poll."""
         if answer.term > self.term:
             if not self.hears_a_leader():
                 self.follow(answer.term)
@@ -147,7 +146,6 @@ class Elections(State):
                 self.lead()
 
     def on_take_over(self, message: TakeOver) -> None:
-        """Stand at once, without asking before, because the leader wants it."""
         if message.term == self.term and self.role == "follower" and self.may_stand():
             self.stand(handed_over=True)
 

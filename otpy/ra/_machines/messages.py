@@ -78,8 +78,6 @@ class AskVote(NodeMessage, frozen=True, tag="vote"):
 
 
 class Vote(NodeMessage, frozen=True, tag="voted"):
-    """Answer ``AskVote``."""
-
     term: int
     sender: str
     granted: bool

@@ -1,16 +1,7 @@
 """A member of a Raft cluster, as a pure machine: events in, effects out.
 
-| file                  | section of the paper (P) or the thesis (T)                               |
-|-----------------------|--------------------------------------------------------------------------|
-| `elections.py`        | P 5.2 and 5.4.1, T 6.2 and 9.6: votes, pre-vote, check-quorum            |
-| `replication.py`      | P 5.3 and 5.4.2: the log and what is committed                           |
-| `reads.py`            | T 6.4: reads that write nothing                                          |
-| `membership.py`       | T 4: adding and removing members                                         |
-| `snapshots.py`        | P 7: snapshots                                                           |
-| `hand_over.py`        | T 3.10: handing leadership over                                          |
-| `state.py`            | the record that they share, the effects, and the rule for promises       |
-| `log.py`              | the log in memory                                                        |
-| `messages.py`         | what travels between members                                             |
+The class is composed of the parts in this folder, which share the record in ``state.py``. Each part
+names its section of the Raft paper or of Ongaro's thesis.
 
 Every event has the time in seconds, by a clock that only goes forward, and a random number from 0
 to 1, which is used if the event starts an election timeout. ``tick`` must be called about every

@@ -187,7 +187,6 @@ class Replication(State):
     # Followers.
 
     def on_append(self, message: Append) -> None:
-        """Take entries of the leader into the log."""
         if message.term < self.term:
             self.send(message.sender, Refused(self.term, self.me, message.before, 0, 0, 0))
             return

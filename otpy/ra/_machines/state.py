@@ -118,8 +118,6 @@ class Stored:
 
 
 class Send(msgspec.Struct):
-    """Send a message to another member."""
-
     to: str
     message: Message
 
@@ -257,8 +255,6 @@ class Wanted:
 
 @dataclass(slots=True)
 class HandingOver:
-    """A hand-over that is under way."""
-
     key: Any
     to: str
     term: int

@@ -282,28 +282,23 @@ class Machine(Generic[S]):
     """The base class of Raft machines, which apply the same commands to a state on several nodes.
 
     ``apply`` must be deterministic: it may use its arguments only, neither a clock nor random
-    numbers. The state must be a value that can be sent to another node. ``apply`` may change the
-    state in place, because callers get copies of replies and of the results of queries.
+    numbers. The state must be a value that can be sent to another node, and ``apply`` may change it
+    in place. Import the class when the program starts, because a member waits for it. ``apply``
+    must raise on a command that it does not know, or a deploy can lose that command.
 
-    Import the class when the program starts, because a member waits for it. ``apply`` must raise on
-    a command that it does not know, or a deploy can lose that command.
-
-    **Effects.** ``apply`` may return a list of effects as a third value. Every member carries out
-    ``Aux``, ``Checkpoint`` and ``ReleaseCursor``, and the leader all others. Timers and monitors
-    continue under the next leader, and only ``apply`` can set them.
+    **Effects.** Every member carries out ``Aux``, ``Checkpoint`` and ``ReleaseCursor``, and the
+    leader all others. Timers and monitors continue under the next leader, and only ``apply`` can
+    set them.
 
     When a leader dies, its latest messages and calls may happen twice or not at all. Put
     ``meta.index`` into each message, so that the receiver can ignore a repetition. Let the receiver
-    confirm by a command, and repeat the message with a ``Timer`` until then. The machine never
-    waits for a receiver: up to 100,000 replies and messages wait for a slow node, and those for a
-    node that is not connected are dropped.
+    confirm by a command, and repeat the message with a ``Timer`` until then. Up to 100,000 replies
+    and messages wait for a slow node, and those for a node that is not connected are dropped.
 
-    **Failures.** If ``apply`` raises on the leader, the command fails on all members and in every
-    replay. The leader undoes any change by rebuilding the state, which takes about as long as a
-    restart. It skips that for an immutable state, or if you promise with
-    ``raises_before_changes = True`` that ``apply`` never raises after it has changed the state in
-    place. If ``apply`` raises only on another member, that member stops until it has the right code
-    or the leader's state.
+    **Failures.** If ``apply`` raises on the leader, the command fails on all members. The leader
+    undoes any change by rebuilding the state, which takes about as long as a restart. It skips that
+    for an immutable state, or if you promise with ``raises_before_changes = True`` that ``apply``
+    never raises after it has changed the state in place.
 
     **A leader that is killed during a deploy.** If ``apply`` raises on the next leader for a
     command that the old leader may have confirmed under another release, the cluster waits. Start a
@@ -315,27 +310,21 @@ class Machine(Generic[S]):
     deploy, or a confirmed command can be lost. Code without source files needs a ``release_name``
     too.
 
-    **Versions.** If you change what ``apply`` does with old commands, give the class a greater
-    ``version``. ``ra.NewVersion`` has an example. A member whose code is older than the version in
-    force stays down.
+    **Replays.** After a crash, a member applies its latest commands again, and stops if the state
+    differs from a digest on its disk. You may change replies, add a field to a class, or rename a
+    class, but a further key in a dict makes a different state.
 
-    **Replays.** After a crash, a member applies its latest commands again, and checks the result
-    against a digest on its disk. If the state differs, the member stops and reports
-    ``raft_stopped``. You may change replies, add a field to a class, or rename a class, but a
-    further key in a dict makes a different state.
-
-    The check is no substitute for a new ``version``. It misses a change that affects only replies,
-    effects or timers, or only the commands after the latest digest. It proves nothing if the
-    release also removes a class or field of the state, or if a power cut has destroyed the digest.
+    The check is no substitute for a new ``version``, which ``ra.NewVersion`` explains. It misses a
+    change that affects only replies, effects or timers, or only the commands after the latest
+    digest. It proves nothing if the release also removes a class or field of the state, or if a
+    power cut has destroyed the digest.
 
     **Large commands.** To keep large commands out of the state and its snapshots, set
     ``keeps_log = True``, keep only ``meta.index``, and fetch a command with ``ReadLog``. The log
     then stays, on the disk and in memory, until you return ``ReleaseCursor(index)``.
 
-    **Comparisons.** Members compare digests of their states, for at most 2% of the time. A member
-    whose state differs takes that of the leader, and reports ``raft_differs``. A query must never
-    change the state, even by reading a missing key of a ``defaultdict``, because the leader may
-    save or send that state before it notices.
+    **Queries** must never change the state, even by reading a missing key of a ``defaultdict``,
+    because the leader may save or send that state before it notices.
     """
 
     version: ClassVar[int] = 0
@@ -373,8 +362,6 @@ class Machine(Generic[S]):
         """Return effects about once a second, on the leader. It must not change the state."""
         return ()
 
-    # A state that each member has for itself, for caches and metrics. A restart begins it anew.
-
     def init_aux(self, cluster: str, /) -> Any:
         """Return this member's first private state, which ``handle_aux`` gets as ``aux``."""
         return None
@@ -406,8 +393,6 @@ class Failure:
 
 
 class Outcome(msgspec.Struct):
-    """The reply to a command, and the effects that it has."""
-
     reply: Any
     effects: Sequence[MachineEffect] = ()
     data: bytes = b""  # the encoded reply to a client, unless that is a ``Failure``
