@@ -72,6 +72,7 @@ class Dns:
         _dnspython()
 
     def open(self, here: Here) -> "OpenDns":
+        """Prepare the look-ups of a node."""
         return OpenDns(self, here)
 
     def __repr__(self) -> str:

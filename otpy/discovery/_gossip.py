@@ -65,6 +65,7 @@ class Gossip:
         self.interval, self.expire_after = interval, expire_after
 
     def open(self, here: Here) -> "OpenGossip":
+        """Open the socket of a node."""
         check_strength(here.cookie, self.address)
         return OpenGossip(self, here)
 

@@ -459,7 +459,7 @@ class Leader(GenServer[S], Generic[S]):
     with a link during a term ends with that term. Processes that were started in ``init`` live on.
     When a term is lost, tasks end after ``surrendered``, stages finish their events, and
     supervisors wait only 0.1 seconds for each child. A blocking task is interrupted within a
-    second, even if the leader is busy. Whatever is left after 6 seconds is killed.
+    second, even if the leader is busy.
 
     **Failures.** If ``elected`` raises at a takeover, the supervisor pauses before it restarts the
     process, and that restart does not count towards the supervisor's limit. While the store is

@@ -8,8 +8,8 @@ A session also ends before its time when its agent leaves the cluster, as in a r
 holder may not learn of that. So each session has a *lock delay* as long as a term: if it ends while
 it holds the key, nobody gets the key for that long.
 
-The *token* is the key's ``ModifyIndex`` after it was locked. ``LockIndex`` is none, because anybody
-can write the key while it is held, and that sets it to 0.
+The *token* is the key's ``ModifyIndex`` after it was locked. ``LockIndex`` would not do, because
+anybody can write the key while it is held, and that sets it to 0.
 
 The key has the flags that Consul's own locks have, so ``Consul("warmer/.lock")`` and
 ``consul lock warmer`` exclude each other.
@@ -377,7 +377,7 @@ class ConsulWatch(Watch):
             except StoreError:
                 self._index = 0
                 raise
-            # A smaller index is that of a server that was restored: its changes count anew.
+            # A smaller index means that the server was restored, so the watch begins again.
             self._index = index if index >= self._index else 0
             before, self._session = self._session, key.session
             self._leads = key.session is not None and key.candidate == self.candidate

@@ -404,8 +404,8 @@ class EtcdStore(Store[Place]):
             queue = self._read(lease, until)
             if not alive:
                 return None, queue
-            # A member that was replaced as the leader of the others may not know it yet, and renews
-            # a lease for nothing. The read then shows a later term.
+            # A member that was replaced as the leader of the others may not know it yet, and its
+            # renewal has no effect. The read then shows a later term.
             if header["raft_term"] == queue.term:
                 return sent, queue
 

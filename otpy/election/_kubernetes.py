@@ -63,7 +63,7 @@ Lease: TypeAlias = dict[str, Any]
 
 @dataclass(eq=False, slots=True)
 class Records(SeenHolder):
-    """Also the last record of another holder that was seen, and when that was first.
+    """Also remembers the latest record of another holder, and when it was first seen.
 
     If two threads put a new pair in place at once, a record counts as younger than it is, which
     costs time and is safe.
@@ -321,7 +321,7 @@ class KubernetesStore(Store[OwnTerm]):
         }
 
     def _newest(self, session: OwnTerm) -> Lease | None:
-        """Return the Lease as last written in this term: it saves a read if nobody wrote since."""
+        """Return the Lease as it was last written in this term, which usually saves a read."""
         lease, self._written = self._written, None
         return lease if lease is not None and self._is_of(lease, session) else None
 
@@ -397,7 +397,7 @@ class KubernetesWatch(Watch):
             self.api.check(status, _message(Answer(status, line, HTTPMessage())))
 
     def _is_new(self, lease: Lease | None) -> bool:
-        """Note the holder; return whether it is another than before, and not this candidate."""
+        """Note the holder; return whether it has changed, and is not this candidate."""
         before = self._term
         if lease is None or not _holder(lease):
             self._term = ()
@@ -454,7 +454,7 @@ def _version(lease: Lease) -> int:
 def _token(lease: Lease) -> int:
     """Return the token of the holder's term.
 
-    Before its first renewal the version is the token. An elector of another make notes none.
+    The version is the token until the first renewal, and if the holder's elector is not otpy's.
     """
     token, _, transitions = _annotations(lease).get(TOKEN, "").partition(" ")
     if token.isdecimal() and transitions == str(_transitions(lease)):

@@ -9,7 +9,7 @@ These rules make it safe:
   numbers of the sequence and give them again, but on a new timeline. If the server hides its
   timeline, a token is at least its time in microseconds, as in MySQL.
 - Take-overs and renewals are on the server's disk before they are answered, whatever
-  ``synchronous_commit`` is: a row that a crash sets back would let two lead.
+  ``synchronous_commit`` is. Otherwise a crash could undo one, and two processes would lead.
 - Before a term begins, its candidate ends the fenced transactions of earlier ones (``_fence``).
 
 The table's comment names its format. A table without that comment has format 1.

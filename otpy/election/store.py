@@ -86,8 +86,8 @@ class Watch(ABC):
     def wait(self, seconds: float) -> bool:
         """Return True as soon as the holder may have changed, and False after ``seconds``.
 
-        A True too many costs one request. A change that is missed costs time, never safety, if the
-        store has a ttl. Without one it must not be missed, even between two calls.
+        A false alarm costs one request. A change that is missed costs time, never safety, if the
+        store has a ttl. Without a ttl, no change may be missed, even between two calls.
         """
 
 
@@ -102,7 +102,7 @@ class SeenHolder:
     holder: tuple[str, float] = ("", 0.0)  # the candidate, and until when it may lead
 
     def left(self, candidate: str, now: float) -> float:
-        """Return the seconds for which another than this candidate may still lead."""
+        """Return the seconds for which a different candidate may still lead."""
         holder, until = self.holder
         return 0.0 if holder in ("", candidate) else until - now
 

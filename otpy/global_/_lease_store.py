@@ -1,7 +1,4 @@
-"""The promises of a granter of leases on its disk: one file for each name.
-
-Only the latest lease server of a node can write; later writes of an earlier one are refused.
-"""
+"""The promises of a granter of leases on its disk: one file for each name."""
 
 import hashlib
 import threading
@@ -41,7 +38,9 @@ class Folder(Protocol):
 
     def leave(self) -> None: ...
 
-    def names(self) -> list[str]: ...
+    def names(self) -> list[str]:
+        """Return the names of the files, sorted."""
+        ...
 
     def read(self, name: str) -> bytes: ...
 

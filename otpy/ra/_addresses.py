@@ -5,8 +5,8 @@ the name of its first node, so nothing needs to be looked up until a member move
 address. Addresses are not in the log, because all members may move at once, and then nobody leads.
 Instead each member announces its node when it starts, and to each node that connects.
 
-Members may also swap their addresses. So a message for one that has moved names it beside the uid
-of the cluster, and a member takes only what is meant for it.
+Members may also swap their addresses. So a message for a member that has moved carries that
+member's name beside the uid of the cluster, and a member takes only what is meant for it.
 """
 
 from collections.abc import Iterable
@@ -46,7 +46,7 @@ class Addresses:
         return tuple(map(self.node_of, names))
 
     def name_of(self, node: str) -> str:
-        """Return the name that a member on this node has; "" if that of the node is elsewhere."""
+        """Return the name of the member on this node, or "" if the node's member has moved away."""
         moved = self.moved
         if not moved:
             return node

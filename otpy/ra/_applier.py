@@ -1,7 +1,7 @@
 """The process that runs a member's machine.
 
-It is apart from the member's own process, so a command or a query that takes long delays neither
-heartbeats nor elections. It answers callers itself.
+It is separate from the member's own process, so a command or a query that takes long delays
+neither heartbeats nor elections. It answers callers itself.
 
 A committed entry waits here until its result is known to be the same on all members.
 
@@ -110,7 +110,7 @@ class Activity:
     stopped: str | None = None  # why the member applies no commands
 
     def metrics(self, now: float) -> dict[str, Any]:
-        """Return the present command or query, the latest that took long, and why it stands."""
+        """Return the present command or query, the latest slow one, and why the member stopped."""
         what, began = self.what, self.began
         busy = None if what is None else (activity_text(what), max(0.0, now - began))
         format_ = 1 if self.settled < 0 else 2

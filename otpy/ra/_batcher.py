@@ -69,7 +69,7 @@ class Batchers:
     def takes(self, me: Process, target: At, request: Propose) -> bool:
         """Return whether a command is to leave in the stream.
 
-        A command of a process that is sending a large one does not: it would arrive first.
+        It must not while its process is sending a large command, which it would overtake.
         """
         node = me.node
         return (

@@ -58,6 +58,8 @@ class MachineEvent:
 
 
 class Effects:
+    """The part of an applier that does what the machine wants."""
+
     __slots__ = ("applying", "aux", "cluster", "node", "replicated", "ticks")
 
     def __init__(self, applying: "Applying") -> None:

@@ -51,6 +51,8 @@ WAY_ON = (
 
 
 class ReplayChecks:
+    """The part of an applier that records the digest of its state, and checks replays by it."""
+
     def __init__(self, applying: "Applying") -> None:
         self.applying, self.agreement, self.node = applying, applying.agreement, applying.node
         self.replicated, self.lineage = applying.replicated, lineage(applying.uid)

@@ -137,7 +137,7 @@ def _has_lost_data(node: Node, cluster: str, other: str) -> bool:
 
 
 def _report_missing(problem: Problem, cluster: str, silent: Sequence[str]) -> None:
-    """Report silent members, and first one whose node says that it has no data."""
+    """Report a silent member whose node says that it has no data, or else all silent members."""
     for node in silent:
         if _has_lost_data(problem.node, cluster, node):
             problem.report(

@@ -11,8 +11,8 @@ acknowledged entries can help to elect a leader that lacks committed ones. So:
 - Nothing is written before all this is checked. So a refusal leaves the files as they were, and the
   next start refuses again.
 
-A sync takes much longer if the file has grown. So the log begins with blocks that are there, and it
-is not cut after a checkpoint.
+A sync takes much longer if the file has grown. So the blocks of the write-ahead log are allocated
+in advance, and it is not truncated after a checkpoint.
 
 The entries of a write are one row, a *run*, because a row costs about as much as the entry in it. A
 run also has the term, the vote and the commit index of its write, which saves most writes a second
@@ -109,7 +109,7 @@ def last_key(number: int) -> int:
 
 
 def newest(*states: State) -> State:
-    """Return the latest state of a member: none of the three ever goes back."""
+    """Return the latest state of a member. Its term, vote and commit index never go back."""
     return max(states, key=lambda state: (state[0], state[2], state[1] is not None))
 
 
@@ -219,7 +219,7 @@ class SqliteStore(Store):
         self._version = 0
         found: list[Found] = []
         if self.path.exists() and self.path.stat().st_size:
-            # Without locks SQLite needs no shared memory. A log without frames it would delete.
+            # Without locks SQLite needs no shared memory. It would delete a log without frames.
             how = f"mode=ro&vfs={SQLITE_WITHOUT_LOCKS}" if wal.frames else "immutable=1"
             self._connect(f"{self.path.as_uri()}?{how}")
             found = self._read_all()

@@ -43,6 +43,8 @@ SPLIT_OBJECTS = (
 
 
 class StateChecks:
+    """The part of an applier that compares its state."""
+
     def __init__(self, applying: "Applying", is_new: bool) -> None:
         self.applying, self.agreement, self.node = applying, applying.agreement, applying.node
         self.comparison = Comparison()

@@ -22,8 +22,7 @@ def fence(database: object) -> None:
     begun, no transaction of an earlier one commits or holds a lock. The former leader gets
     ``LeaseLost``. A cron job is fenced in the same way, in the ledger's database.
 
-    The fence works behind a pooler such as PgBouncer, but not through a failover that loses
-    commits.
+    The fence works behind a pooler, but not through a failover that loses commits.
 
     ``database`` is one of these:
 

@@ -25,7 +25,7 @@ class Log:
 
     ``base`` is the index before the first of them, ``last`` that of the last one. ``members`` is
     the latest membership, committed or not. Every event reads these fields many times, so they are
-    no properties.
+    not properties.
     """
 
     __slots__ = ("base", "base_term", "entries", "last", "members", "memberships")

@@ -6,8 +6,7 @@ it when the disk has all that the member knew when it promised. If nothing is le
 message waits for the latest write, and is an effect of ``written``. So no caller can send it too
 early, and a crash between the two leaves no promise that nobody keeps.
 
-The member is changed by events, one at a time. Each handler changes the state; ``settle`` then
-compares what is wanted with what is there, and returns the difference as effects.
+The member is changed by events, one at a time. After each, ``Raft.settle`` returns the effects.
 """
 
 from collections.abc import Sequence
