@@ -1,7 +1,7 @@
 """Acting on a node for a person: stopping a process, setting the log level, evaluating code.
 
-Each action is logged as a warning with ``asker``, who wants it. The answers of the first two have
-``failed``: None, or why nothing was done.
+Each action is logged as a warning that names the person, ``asker``. The answers of ``stop`` and
+``log_level`` have the key ``failed``, which is None or says why nothing was done.
 """
 
 import logging

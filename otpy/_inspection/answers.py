@@ -79,7 +79,6 @@ class Subjects:
 
 
 def answer(question: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Answer a question about the node of the current process. Called through ``erpc``."""
     node = current().node
     if question not in QUESTIONS and question not in node.own(Subjects).questions:
         return {"error": "unknown_question"}

@@ -1,13 +1,6 @@
 """Asking all nodes of a cluster at once, from outside or from one of them.
 
-::
-
-    with inspecting() as cluster:
-        for one in cluster.ask("node"):
-            print(one["node"], one["state"])
-
-``inspecting`` starts a hidden node, which no member counts. Inside a node, ``Cluster(node)`` does
-the same without one. All functions here block, so a coroutine calls them in a thread.
+All functions here block, so a coroutine calls them in a thread.
 """
 
 import os
@@ -72,10 +65,9 @@ class Cluster:
     ) -> list[Answer]:
         """Ask all nodes, or these, at once; return one answer for each, in the order of names.
 
-        ``node`` is its name. ``error`` is None, or a string: "timeout" for a node that has not
-        answered in time, "noconnection" for one out of reach, "wrong_cookie" for one that is known
-        to have another cookie, "unknown_question" for one that does not run the part of otpy that
-        answers, or whose version lacks the question. ``timeout`` is in seconds.
+        In each answer, ``node`` is the node's name, and ``error`` is None or a string. It is
+        "timeout", "noconnection", "wrong_cookie", or "unknown_question" if the node does not run
+        the part of otpy that answers, or its version lacks the question.
         """
         if self.met is not None and clocks.monotonic() - self.met >= MEET_EVERY:
             self.met = clocks.monotonic()
@@ -204,13 +196,11 @@ def inspecting(
 ) -> Generator[Cluster]:
     """Run a hidden node for the block, connected to ``names`` or to all that discovery finds.
 
-    No member counts this node, and no name, group or leader moves because of it. The members log it
-    at level debug only. The options are those of ``start_node``; without any, the cluster of this
-    machine and user is meant. If that has no node, the user's nodes on this machine that have
-    another discovery are meant. ``timeout`` is in seconds, and the default of all questions. The
-    node takes the first free port from ``port`` on.
-
-    Raises what ``start_node`` raises. If there is no node, ``ask`` returns [].
+    No member counts this node, and no name, group or leader moves because of it. The options and
+    the errors are those of ``start_node``. Without options, the node connects to the user's cluster
+    on this machine. If that has no node, it connects to the user's nodes on this machine that have
+    another discovery. ``timeout`` is also the default for all questions. The node takes the first
+    free port from ``port`` on.
     """
     is_default = all(one is None for one in (directory, discovery, network, cluster))
     if is_default and not is_listed(names):

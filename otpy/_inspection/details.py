@@ -1,7 +1,4 @@
-"""Everything that is known about one process, alive or dead.
-
-No supervisor is asked. Other parts of otpy add their own fields through ``Subjects.details``.
-"""
+"""Everything that is known about one process, alive or dead."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -38,7 +35,7 @@ POLL_INTERVAL = 0.02  # seconds between two checks whether an earlier question w
 def details(
     node: Node, text: str, rates: bool = True, state: bool = True, state_timeout: float = 1.0
 ) -> dict[str, Any]:
-    """Return ``found``, the processes that a string stands for, and with one all about it.
+    """Return the processes that a text stands for in ``found``, with details if there is only one.
 
     With ``state`` a behaviour is asked for its state, and has ``state_timeout`` seconds to answer.
     """

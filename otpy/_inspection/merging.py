@@ -26,10 +26,7 @@ LEAST_SHOWN_BUSY = 0.005  # a smaller share of the time is shown as 0%
 def merged_processes(
     answers: Iterable[Answer], sort: str, most: int | None = None
 ) -> list[dict[str, Any]]:
-    """Return the first ``most`` rows of the answers to "processes", each with its ``node``.
-
-    They are sorted by a column as each node sorts its own. Unknown values come last.
-    """
+    """Return the first ``most`` rows of the answers to "processes". Unknown values come last."""
     rows = [{"node": one["node"], **row} for one in answers for row in one.get("items", ())]
     rows.sort(key=lambda row: _rank(row, sort))
     return rows[:most]

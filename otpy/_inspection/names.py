@@ -64,8 +64,7 @@ def names(
 ) -> dict[str, Any]:
     """Return the first ``most`` items whose name fits ``match``, or only those of a kind.
 
-    ``match`` is a part of the name, or a pattern with ``*`` for all of it. ``total`` counts the
-    items that fit, and ``failed`` has the errors of listings.
+    ``total`` counts the items that fit, and ``failed`` has the errors of listings.
     """
     items: list[dict[str, Any]] = []
     failed: dict[str, str] = {}

@@ -1,8 +1,4 @@
-"""The processes of a node, sorted, filtered and cut there.
-
-A node may have 100,000. They are read in slices, between which other threads run, and only those
-that are returned are read in full.
-"""
+"""The processes of a node, which the node itself sorts and filters because it may have 100,000."""
 
 import heapq
 from collections.abc import Callable
@@ -132,13 +128,11 @@ def processes(
     rates: bool = True,
     internal: str | None = None,
 ) -> dict[str, Any]:
-    """Return the first ``most`` processes (None: all) that fit ``match``.
+    """Return the first ``most`` processes that fit ``match``, or all if ``most`` is None.
 
-    That is a part of the name or class, or the pid. The idle runners of hordes, one for each child,
-    are left out unless ``most`` is None or there is a ``match``.
-
-    ``sort`` is a column of ``SORTS``; processes that are equal there are sorted by their queues.
-    With ``rates`` the node measures what each process does; the first time takes a second.
+    The idle runners of hordes, one for each child, are left out unless ``most`` is None or there is
+    a ``match``. With ``rates`` the node measures what each process does, which takes a second the
+    first time.
 
     The observer passes "hide" or "show" as ``internal``. With "hide", otpy's own processes are left
     out before the first ``most`` are chosen, and ``hidden`` counts those that would have matched.

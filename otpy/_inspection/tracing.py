@@ -4,7 +4,7 @@ The traced process calls ``Watch.saw`` for each of them, as a debug function of 
 sends what it sees to the tracer, a process on the same node, which passes it on to the process that
 asked for the trace. Nothing is left behind:
 
-- The tracer monitors the one who asked, and removes the debug function when that one is gone.
+- The tracer monitors the process that asked, and removes the debug function when that process ends.
 - The debug function removes itself after too many events, or when the tracer is gone.
 """
 

@@ -38,10 +38,9 @@ def tree(
 ) -> dict[str, Any]:
     """Return the trees of a node, or the one below ``root``, in ``items``.
 
-    More than ten children of one class are one item with their ``count``, unless ``all`` is True.
-    ``depth`` is the number of levels: 1 is the supervisor alone. Where children are left out for
-    that, ``children`` is None. A process with a key has it in ``key``; an item for many has the
-    first few in ``keys``.
+    Many children of one class become one item with their ``count``, unless ``all`` is True.
+    ``depth`` is the number of levels, and 1 is the supervisor alone. Where it leaves children out,
+    ``children`` is None.
     """
     found = _tops(node) if root is None else find(node, root)
     return {"items": [_item(node, proc, None, depth, all) for proc in found if proc.alive]}

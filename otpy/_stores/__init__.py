@@ -1,1 +1,1 @@
-"""The way from the address of an outside store to a connection, for all subjects."""
+"""Turns the address of an outside store into a connection, for all parts of otpy."""

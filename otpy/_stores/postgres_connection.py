@@ -224,7 +224,7 @@ class Database(Dialer[Conninfo, Connection]):
 
     @property
     def is_open(self) -> bool:
-        """Something to read may be a notice, so only a request shows that the server has gone."""
+        """Input on an idle socket may be a notice, so only a request can detect a lost server."""
         return self.connection is not None and not self.connection.closed
 
     def _socket(self) -> socket.socket | None:

@@ -143,7 +143,6 @@ class Primary(Dialer[RedisUrl, Connection]):
 
     @property
     def server_count(self) -> int:
-        """The number of servers that a request may begin with."""
         return (self._sentinels if self._named else self).route.servers
 
     def connected(self, until: float) -> Connection:

@@ -34,8 +34,7 @@ def alembic_filter(name: str | None, type_: str, parent_names: object = None) ->
     already, let it return False whenever this function does.
 
     The plugin runs after your own filters, and does not hide a table for which you have a model
-    with the same schema and name. If it does not work with a later version of Alembic, it logs a
-    warning that tells you to add this filter.
+    with the same schema and name.
 
     If one of the tables is dropped all the same, the node reports this as ``table_vanished`` until
     you restart it. The exception is the cluster's table ``otpy_nodes``, which the nodes simply

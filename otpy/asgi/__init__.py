@@ -426,16 +426,12 @@ class Lifespan:
     migration, use ``running`` inside your own lifespan.
 
     You can read, set and delete the application's public attributes through the wrapper. For
-    example, ``app.dependency_overrides = {}`` in a test reaches FastAPI. A name that the
-    application lacks stays on the wrapper. So do the names of your subclass: those that the class
-    defines, and those that its methods assign first, such as ``self.state``.
+    example, ``app.dependency_overrides = {}`` in a test reaches FastAPI, and
+    ``app.app = Auth(app.app)`` adds a middleware behind the outermost one.
 
-    ``app.app = Auth(app.app)`` adds a middleware behind the outermost one. But a value that is an
-    inner layer already, as in ``app.app = api``, stays on the wrapper, because requests would
-    otherwise skip the layers in between. So does the value of a read-only attribute. If you then
-    write ``app.app = Auth(app.app)``, the new middleware goes directly in front of ``api``. For
-    that, each layer must have the next one as its ``app``. Otherwise the assignment raises
-    ``BadArgument``.
+    A value stays on the wrapper if the application lacks the attribute or has it read-only, or if
+    your subclass defines the name or assigns it first. So does a value that is an inner layer
+    already, as in ``app.app = api``, because requests would otherwise skip the layers in between.
 
     If the web server runs no lifespan, the children do not start. The wrapper then logs an error.
 
@@ -573,9 +569,7 @@ class Lifespan:
 class _Attributes(dict[str, Any]):
     """The ``__dict__`` of a ``Lifespan``, whose ``get`` also finds the application's attributes.
 
-    pytest's ``monkeypatch.setattr`` reads an attribute, and then takes the value to restore from
-    ``__dict__.get``. Without that value, it would delete the application's attribute after a test.
-    ``mock.patch`` looks the name up with ``[]``, and has the same need.
+    So does ``[]``, which ``mock.patch`` uses to find the value that it must restore.
     """
 
     def __init__(self, wrapper: Lifespan) -> None:
@@ -660,7 +654,6 @@ class _Inner:
         return {"type": f"{what}.failed", "message": text}
 
     def close(self) -> None:
-        """Cancel the inner application's lifespan."""
         self._task.cancel()
 
 

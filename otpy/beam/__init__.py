@@ -1,15 +1,12 @@
 """Erlang and Elixir nodes beside otpy's own, for ``start_node(..., beam=Beam(...))``.
 
-The node speaks Erlang's own distribution protocol, as a hidden node. A process of a BEAM node is
-reached by its pid or by ``At(name, node)``, with the same functions as any other::
+The node speaks Erlang's own distribution protocol, as a hidden node. You reach a process of a BEAM
+node by its pid or by ``At(name, node)``, with the same functions as any other process.
 
-    with start_node("py@127.0.0.1", beam=Beam(cookie="secret")) as node, node.attached():
-        gen_server.call(At("counter", "ex@127.0.0.1"), Atom("next"))
-
-**Values.** A binary always arrives as a ``str``, whatever its bytes. ``:undefined`` is
-``Atom("undefined")``, not None. A member of an enum is sent as its value. A map with keys that are
-equal only in Python, such as 1 and 1.0, arrives as a tuple of pairs. Funs, ports, bit strings and
-the native records of OTP 29 arrive as objects that you can send back.
+**Values.** ``:undefined`` is ``Atom("undefined")``, not None. A member of an enum is sent as its
+value. A map with keys that are equal only in Python, such as 1 and 1.0, arrives as a tuple of
+pairs. Funs, ports, bit strings and the native records of OTP 29 arrive as objects that you can send
+back.
 
 **Exit reasons.** "normal", "shutdown", "kill", "killed", "noproc", "noconnection" and "timeout" are
 atoms on the other side, and any other ``str`` is a binary. A Python exception arrives there as a

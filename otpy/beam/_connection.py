@@ -167,12 +167,12 @@ class BeamConnection:
             self.flush()
 
     def _hold(self, sender: Pid) -> None:
-        """Make a process wait that has sent a long message, so that it does not pile them up."""
+        """Make the sender of a long message wait, so that its messages do not pile up."""
         self._held.add(sender)
         self.beams.mesh.routing.busy((self.name, sender))
 
     def _let_go(self, sender: Pid | None) -> None:
-        """Let a process go on that ``_hold`` has made wait."""
+        """Release a process that ``_hold`` has made wait."""
         if sender is not None and sender in self._held:
             self._held.discard(sender)
             self.beams.sockets.soon(lambda: self.beams.mesh.routing.free((self.name, sender)))
@@ -307,7 +307,7 @@ class BeamConnection:
                 self.sock.close()
 
     def _press(self) -> None:
-        """Make processes wait that send more than the other node takes."""
+        """Make the senders wait while they send more than the other node takes."""
         if self.state != "over":
             self.beams.mesh.routing.busy(self.name)
             self.beams.sockets.soon(self._relieve)  # all may have been sent in the meantime
@@ -325,7 +325,7 @@ class BeamConnection:
         self.flush()
 
     def _relieve(self) -> None:
-        """Let the processes go on that wait for this connection, if it has room again."""
+        """Release the processes that wait for this connection, if it has room again."""
         if len(self._rest) + self._waiting < BUSY_LIMIT // 2:
             self.beams.mesh.routing.free(self.name)
 

@@ -1,7 +1,4 @@
-"""Elections between processes of this node and of BEAM nodes, by a name in ``global``.
-
-Elixir's candidates call ``:global.register_name``, and the one that gets the name leads.
-"""
+"""Elections between processes of this node and of BEAM nodes, by a name in ``global``."""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar

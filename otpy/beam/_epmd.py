@@ -1,9 +1,4 @@
-"""Finding BEAM nodes by EPMD, and being found. These functions block.
-
-Without TLS the traffic of the distribution can be read and changed on its way, and a cookie gives
-every right on a BEAM. So a ``Places`` leads to loopback addresses only, unless plain TCP is
-allowed.
-"""
+"""Finding BEAM nodes by EPMD, and being found. These functions block."""
 
 import ipaddress
 import os
@@ -45,7 +40,8 @@ def connect(address: Address) -> socket.socket:
 class Places:
     """The addresses of BEAM nodes, and the port at which EPMD gives them.
 
-    ``connect`` opens all connections; tests replace it.
+    It leads to loopback addresses only, unless TLS or plain TCP is enabled. ``connect`` opens all
+    connections; tests replace it.
     """
 
     def __init__(self, port: int, plain_tcp: bool, connect: Connect = connect) -> None:

@@ -1,4 +1,4 @@
-"""The way of a node to BEAM nodes, beside its own mesh.
+"""The connections of a node with BEAM nodes, beside its own mesh.
 
 A node's name decides which way a signal takes: a node that the mesh knows is reached by the mesh,
 any other by Erlang's distribution protocol, if EPMD knows it.
@@ -42,8 +42,6 @@ ACCEPT_AGAIN = 1.0  # seconds until connections are accepted again after a failu
 
 
 class Beams:
-    """The connections of a node with BEAM nodes."""
-
     def __init__(self, mesh: "MeshWithBeams", options: Beam) -> None:
         node = mesh.node
         self.mesh = mesh
@@ -224,7 +222,7 @@ class Beams:
         return [one.name for one in self._up() if one.visible]
 
     def silent(self, seconds: float) -> list[frozenset[Pid]]:
-        """Return what each BEAM node monitors from which nothing has come for so long."""
+        """For each BEAM node that has been silent for so long, return the pids that it monitors."""
         since = self.node.clock.now() - seconds
         return [one.link.monitored() for one in self._up() if one.heard < since]
 

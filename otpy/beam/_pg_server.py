@@ -29,8 +29,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_list
 
 LOG = logger("otpy.beam")
-# Seconds between two ticks. On each tick, the server greets the BEAM nodes that have not answered
-# yet, and asks the others for further nodes.
+# Seconds between two rounds of greetings and of questions for further nodes.
 GREETING_INTERVAL = 1.0
 MAX_REMEMBERED_NODES = 10  # BEAM nodes to remember, in case all connections break
 PREFIX: Final = "beam_pg:"  # avoids a name clash with the server of otpy's own ``pg`` scope

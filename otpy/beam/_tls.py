@@ -1,8 +1,5 @@
 """TLS for the connections with BEAM nodes: the files, and sockets that never wait.
 
-Both sides show a certificate, and each must be signed by the same authority. A node that dials
-another one also checks that the certificate names the other node's host, as Erlang does.
-
 Erlang speaks TLS 1.2 between nodes if its options do not name 1.3. After many messages it then asks
 for new keys, which must be allowed.
 """

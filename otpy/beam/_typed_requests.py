@@ -1,7 +1,6 @@
 """Requests for callbacks whose annotation names a class with ``@tagged`` or ``@struct``.
 
-``def handle_call(self, request: Get | Put, from_, state)`` gets a ``Get`` or a ``Put``, although an
-Elixir process has sent a tuple. Other callbacks get every request as it arrived.
+Such a callback gets an object of that class, although an Elixir process has sent a tuple.
 """
 
 import inspect

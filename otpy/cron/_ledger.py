@@ -3,15 +3,9 @@
 Times are microseconds since the epoch, by the clock of the database where it has one. The
 transactions of all nodes run one after the other, so of two nodes only one gets a slot.
 
-| state       | meaning                                                                |
-|-------------|------------------------------------------------------------------------|
-| new         | it is due, and no node has decided about it yet; shown as "waiting"    |
-| waiting     | it runs as soon as possible, but not before ``until``                  |
-| claimed     | a node runs it, and is taken for dead if it does not renew ``until``   |
-| done        | it has ended well                                                      |
-| failed      | all its attempts failed                                                |
-| skipped     | it was left out; ``reason`` says why                                   |
-| interrupted | it was ended, or its node died, and nobody knows how far it came       |
+``SlotRow`` explains the states of a slot. The table has one more, "new", for a due slot about which
+no node has decided yet, and which is shown as "waiting". A waiting slot does not run before
+``until``. The node of a claimed slot is taken for dead if it does not renew ``until``.
 
 Two rules hold for every database:
 

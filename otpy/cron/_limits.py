@@ -1,8 +1,4 @@
-"""How many jobs may run at once on a node.
-
-Each queue has a limit in each ``Cron``. In a queue that the option ``queues`` does not list, each
-function has a limit too, which all ``Cron`` processes of the node share.
-"""
+"""How many jobs may run at once on a node; see the option ``queues`` of ``Cron``."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

@@ -3,8 +3,6 @@
 The work is bounded, however many slots wait. It covers the slots that are new or claimed, and the
 waiting ones of only these entries: those with a new or lapsed slot, those whose job has just
 ended, and the first ones of the backlog. The number of round trips does not grow with the slots.
-
-``cron/_machines/slots.py`` makes the decisions.
 """
 
 from collections.abc import Collection, Iterable, Mapping

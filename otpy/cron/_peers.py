@@ -1,8 +1,4 @@
-"""Notice connected nodes that run the same entries on another ledger, and so run each slot again.
-
-A node that is connected but not in this node's ledger is asked for its entries, as
-``otpy names`` would.
-"""
+"""Notice connected nodes that run the same entries on another ledger, and so repeat each slot."""
 
 from collections.abc import Collection
 from typing import Any

@@ -1,8 +1,7 @@
 """A ledger in Redis or Valkey.
 
-Each process has a copy in memory (``row_copy.py``) of all rows but the history. A transaction locks
-the ledger, gets the rows that have changed since the last one, fetches the history that it needs,
-and in the end sends the rows that it has changed. The lock has a time limit. A commit is refused if
+Each process has a copy in memory (``_row_copy.py``) of all rows but the history. A transaction
+locks the ledger, and runs on that copy. The lock has a time limit, and a commit is refused if
 another process has taken it since. ``_redis_scripts.py`` describes the keys.
 """
 

@@ -47,7 +47,7 @@ class Connection(Protocol):
 
 
 class Requests:
-    """``crontab`` has the entries besides the stored ones; without it, the ledger's are meant."""
+    """Answers requests. Without a ``crontab``, it uses the crontab entries in the ledger."""
 
     def __init__(self, connection: Connection, crontab: Mapping[str, Planned] | None) -> None:
         self.connection = connection

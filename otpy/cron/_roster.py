@@ -9,8 +9,6 @@
 | entry "@crontab ID", with change 0   | ``given`` has the schedules as JSON, ``last`` the arrival |
 
 The JSON of a crontab has a key "@job NAME" for each job that it declares for stored entries.
-
-``cron/_machines/deploy.py`` draws the conclusions.
 """
 
 import hashlib
@@ -87,7 +85,7 @@ class Roster:
         return [name for name in names if any(name in one.schedules for one in running)]
 
     def known_jobs(self) -> set[str]:
-        """Return the jobs that a node has declared which has not been taken for dead."""
+        """Return the jobs that are declared by nodes which have not been taken for dead."""
         return {job for one in self.running() for job in one.jobs}
 
     def living(self, turn: Turn) -> list[Crontab]:

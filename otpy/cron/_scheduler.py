@@ -1,8 +1,5 @@
 """Cron: the process that runs the jobs of a crontab, once in the cluster for each slot.
 
-Every node may run it. When a slot is due, each node tries to claim it in the ledger, and one
-succeeds. So no leader is needed, and a slot that all nodes were down for is found afterwards.
-
 The ledger has one lock, so a node uses the cheapest of these steps that can do the work:
 
 | step              | when                                              | holds the lock           |
@@ -119,11 +116,9 @@ class Cron(GenServer["Scheduler"]):
     tables, ``otpy cron sql MODULE:NAME`` prints the statements for an administrator.
 
     - In PostgreSQL, a cluster with ``OTPY_CLUSTER_NAME=shop`` has its ledger in the schema
-      ``otpy_cluster_shop``. A MySQL database holds only one ledger, so a second cluster there needs
-      ``ledger``.
-    - The default file is in ``~/.otpy/cron/``, and the log names it at the start. To reach it, run
-      ``otpy cron`` on your service's host and as its user. Once you set ``OTPY_CLUSTER``, its rows
-      move into that database as soon as no running node needs the file.
+      ``otpy_cluster_shop``. A MySQL database holds only one ledger.
+    - The default file is in ``~/.otpy/cron/``. To reach it, run ``otpy cron`` on your service's
+      host and as its user.
     - In Redis, a finished run takes 0.7 kB, or 1.5 kB with a stored entry. Every program also keeps
       all unfinished entries in its own memory. A full Redis refuses new entries and slots; to free
       memory, restart ``Cron`` with a lower ``keep``.
@@ -158,10 +153,10 @@ class Cron(GenServer["Scheduler"]):
 
     @classmethod
     def start_link(cls, arg: CronOptions | AnyOptions, /) -> Pid:
-        """Start the process under its local name. Raises ``BadArgument`` for a bad crontab.
+        """Start the process under its local name.
 
-        It also does so if the default ledger would double or lose jobs, and raises ``StoreRefused``
-        if there is no place for that ledger.
+        Raises ``BadArgument`` for a bad crontab, or if the default ledger would double or lose
+        jobs. Raises ``StoreRefused`` if there is no place for that ledger.
         """
         check_may_start(cls, Cron, "Cron")
         options = check_options(arg)

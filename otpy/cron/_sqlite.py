@@ -2,8 +2,6 @@
 
 No server stands between the programs, so nobody can take the lock from one that is frozen. Within
 a program, ``Cron`` rolls back the transaction of a job that was killed.
-
-``MemoryDatabase`` is the twin in memory, for simulations.
 """
 
 import os

@@ -65,7 +65,7 @@ class StoredEntries:
     # Slots that become due.
 
     def next_due(self) -> datetime | None:
-        """Return when the next entry is due, or one was."""
+        """Return when the next entry is due, which may be in the past."""
         return min(self.first_due.values(), default=None)
 
     def add_due(self, turn: Turn, most: int) -> bool:

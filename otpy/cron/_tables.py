@@ -51,7 +51,7 @@ NOT_MIGRATED = (
 # The values of the column ``kept``. A replaced slot has outlived its entry, and has its own terms.
 ALONE, KEPT, REQUESTED, REPLACED = range(4)
 
-# The name and the position of a stored entry, which ``stored.py`` explains.
+# The name and the position of a stored entry, which ``_stored.py`` explains.
 STORED = "@stored "  # the text before the name of a stored entry, in ``otpy_cron_entry``
 ENDED, REMOVED, PAUSED, FIRST_JOB = range(4)  # ranges
 RANGES = 2**24

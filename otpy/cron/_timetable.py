@@ -28,7 +28,7 @@ class Timetable:
         self._found: dict[str, tuple[Planned, datetime, datetime | None]] = {}  # by ``_after``
 
     def next_due(self) -> datetime | None:
-        """Return when the next entry is due, or one was."""
+        """Return when the next entry is due, which may be in the past."""
         if self._late:
             return self.due_at[next(iter(self._late))]
         while self._heap and self.due_at.get(self._heap[0][1]) != self._heap[0][0]:

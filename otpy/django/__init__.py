@@ -22,9 +22,8 @@ An unknown key or a wrong type in ``OTPY`` stops Django from starting. ``manage.
 children that cannot start (W001), of mistakes in ``handle_tick`` or ``every=`` (W002), and of
 unknown keys in ``NODE`` (W003).
 
-otpy releases Django's connections after each callback, as ``CONN_MAX_AGE`` says. Its own
-connections come on top of your pool, and each saved task that uses your models holds one more while
-it runs. ``cron.add`` uses a connection of its own too, so call it after your commit.
+otpy releases Django's connections after each callback, as ``CONN_MAX_AGE`` says. Each saved task
+that uses your models holds a connection while it runs.
 
 ## In tests
 

@@ -55,10 +55,7 @@ class Settings:
         return worker_node(**given)()
 
     def joined(self) -> NodeOptions | None:
-        """Return the node's options, or None if no ``cluster`` is configured.
-
-        Raises ``BadArgument`` and ``WeakCookie``.
-        """
+        """Return the node's options, as ``joined_options`` does."""
         given = {option: value for option, value in self.node.items() if option != "name"}
         return joined_options(given) if self.node else None
 

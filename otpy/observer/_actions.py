@@ -15,7 +15,7 @@ from otpy.terms.reasons import KILL
 NO_ANSWER = "the node does not answer"
 UNKNOWN_ACTION = "the node runs an older version, which does not support this"
 UNCONFIRMED = "It is not known whether it was done, because {}."
-# How a node begins its report of a request that it has passed on, and that may still be done.
+# The first words of a node's answer if it has passed a request on, which may still take effect.
 STILL_WAITING = {
     "it did not end within": (
         "The stop is queued. The process stops when its callback returns, after any messages that "

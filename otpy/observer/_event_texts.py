@@ -46,7 +46,7 @@ def _crashed(data: Data) -> Description:
 
 
 def _problem_ended(data: Data) -> Description:
-    """Leave the reason to the node. A problem also ends if you pause a job or discard a task."""
+    """Do not call the problem solved. It also ends if you pause a job or discard a task."""
     how = str(data.get("text", data["kind"]))
     lasted = _seconds(data, "seconds", "the problem lasted {}")
     return data["subject"], "is no longer reported as a problem", _joined(how, lasted)

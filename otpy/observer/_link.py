@@ -1,9 +1,9 @@
-"""The token check of ``otpy observer``: only the one who has the printed link gets in.
+"""The token check of ``otpy observer``: only a visitor who has the printed link gets in.
 
-The link has a random token. The first request with it gets a cookie, and is sent on to the same
+The link has a random token. The first request with it gets a cookie, and is redirected to the same
 address without the token. A request without either is answered 401, also on loopback, where
-programs of other users run. A request for a foreign host is answered 403: a page of somebody else
-may have given its own name the address of this server. So is one that a foreign page has made.
+programs of other users run. A request for a foreign host is answered 403, because another site may
+have pointed its own name at this server. A request that a foreign page has made gets 403 too.
 
 The cookie is a date, signed with the cluster's own cookie. So an open page goes on when the
 observer was started again, with a new token.

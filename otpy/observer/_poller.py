@@ -1,8 +1,8 @@
 """The poller of a cluster, which all open pages share.
 
-A page asks as often as it likes. A question that was asked less than ``POLL_INTERVAL`` seconds ago
-has its answer already, or waits for the one who asked. So the nodes get each question once per
-period, however many pages are open, and none without a page.
+A page asks as often as it likes. If the same question was asked within the last poll interval, the
+page gets that answer, or waits for it. So the nodes get each question once per interval, however
+many pages are open, and none without a page.
 
 A node that does not answer is asked apart from the others, so that it holds up one poll only.
 Answers are forgotten after ``ANSWER_KEPT_TIME`` seconds, and all of them when the last page closes.

@@ -1,8 +1,4 @@
-"""Streams of server-sent events, which end by themselves when the server stops.
-
-A server waits for its connections before it ends, and does not notify an application of that. So
-each stream polls the server, whose method is the handler of SIGINT or SIGTERM.
-"""
+"""Streams of server-sent events, which end by themselves when the server stops."""
 
 import asyncio
 import json

@@ -86,10 +86,7 @@ def _details(
 
 
 def _sample(poller: ClusterPoller, horde: HordeTasks) -> Sample:
-    """Return a sample of a horde's tasks, which all open pages share.
-
-    The sample is cached for ``COST_FACTOR`` times as long as it took to read, to limit the load.
-    """
+    """Return a sample of a horde's tasks, which all open pages share."""
     return poller._shared(("tasks", horde.name, *horde.nodes), horde.sample, COST_FACTOR)
 
 

@@ -1,10 +1,6 @@
 """A supervision tree in each worker of a WSGI server, for Flask and other frameworks.
 
-::
-
-    app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [Cache, Mailer])
-
-Commands and tests start no tree.
+Wrap your application in ``Lifespan``. Commands and tests start no tree.
 """
 
 import sys
@@ -104,9 +100,8 @@ def tree_runs() -> bool:
     """Return whether this worker's children have started, and their supervisor still runs.
 
     Call this in your readiness view, with either ``Lifespan`` or Django. It never waits. The result
-    is False wherever no children are started, for example in a test or a command. It stays True
-    while the supervisor keeps restarting a child, such as a job whose tick always crashes. Nor
-    does it notice a migration that you have forgotten to apply.
+    is False wherever no children are started, for example in a test or a command. It does not
+    notice a child that keeps being restarted, or a migration that you have forgotten to apply.
 
     Raises ``BadArgument`` if Django has the setting ``OTPY``, but not the app ``otpy.django``.
     """

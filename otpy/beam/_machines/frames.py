@@ -129,7 +129,8 @@ class Frames:
     def _control(self, data: bytes) -> tuple[Any, int]:
         """Return the control message of a frame, and the place where it ends.
 
-        A term shows where it ends. So bytes that were one before are one again, whatever follows.
+        A term is self-delimiting. So bytes that formed a whole term before do so again,
+        whatever follows them.
         """
         start = len(self._start)
         for end in self._ends:

@@ -166,8 +166,8 @@ class BeamNames:
     def lost(self, monitored: Container[Pid]) -> Effects:
         """Give up the names that a BEAM node may have freed, because it is gone or silent.
 
-        ``monitored`` has the faces that this node has monitored. An application begins again in any
-        case, because it may have counted on this node.
+        ``monitored`` has the faces that the BEAM node has monitored. An application begins again in
+        any case, because it may have counted on that node.
         """
         effects: Effects = []
         for claim in list(self.claims.values()):

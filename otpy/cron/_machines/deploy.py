@@ -57,7 +57,7 @@ def removed(old: Crontab, others: Collection[Crontab]) -> list[str]:
 
 
 def renamed_beside(own: Crontab, running: Iterable[Crontab]) -> dict[str, str]:
-    """Return as ``renamed`` does the entries whose old name an earlier release still runs."""
+    """Like ``renamed``, for the entries that an earlier release still runs under the old name."""
     found: dict[str, str] = {}
     for other in running:
         if other.arrived < own.arrived and _is_release_of(other, own):

@@ -1,7 +1,5 @@
 """Cron expressions: when a job runs next, also around changes of the clock.
 
-Five fields (minute, hour, day of month, month, day of week), or six that begin with seconds.
-
 Two rules decide what a change of the clock does:
 
 - An expression with a fixed time of day runs once on every matching day. A time that the clock
@@ -9,7 +7,7 @@ Two rules decide what a change of the clock does:
 - An expression whose minute or hour begins with ``*`` follows elapsed time. What falls into the gap
   does not run, and the repeated hour runs again.
 
-Instants are ``datetime`` values in UTC. This module reads no clock.
+Instants are ``datetime`` values in UTC.
 """
 
 import difflib
@@ -316,11 +314,7 @@ def _change(low: datetime, high: datetime, zone: tzinfo) -> datetime:
 
 
 def parse(text: str, days: Days = "either") -> Expression:
-    """Read an expression or a nickname such as ``@daily``. Raises ``BadExpression``.
-
-    If both day fields are restricted, either one is enough, as in crontab(5); with ``days="both"``
-    both must match, as in Oban and Quantum.
-    """
+    """Read an expression or a nickname such as ``@daily``. Raises ``BadExpression``."""
     parts = _parts(text)
     try:
         return _read(text, parts, days)
