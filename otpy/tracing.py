@@ -266,7 +266,6 @@ def _header_of(context: Context) -> str | None:
 
 
 def _context_of(carried: Any) -> Context:
-    """Return the context that a message has brought, from this node or another one."""
     if isinstance(carried, str):
         return PROPAGATOR.extract({"traceparent": carried}, Context())
     return carried if isinstance(carried, Context) else Context()

@@ -27,7 +27,6 @@ def label_of(key: object) -> str:
 
 
 def label_of_process(proc: Process) -> str | None:
-    """Return the label of a process's key, or None if it is not the process of a key."""
     server: Any = behaviour_of(proc)
     return None if server.instance_name is None else label_of(server.child[1])
 

@@ -108,7 +108,6 @@ def _target(target: Any) -> str | None:
 
 
 def _messages(proc: Process) -> dict[str, int]:
-    """Return how many messages of each kind wait."""
     return dict(Counter(map(_kind, queued(proc, MAX_MESSAGES))).most_common())
 
 

@@ -19,5 +19,4 @@ def server_id() -> str | None:
 
 
 def web_server(node: Node, server: str) -> dict[str, Any]:
-    """Answer whether the node is a worker of the server with that ``server_id``."""
     return {"is_worker": server == server_id()}

@@ -19,7 +19,6 @@ GO_FLAGS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false":
 
 
 def variable(name: str) -> str | None:
-    """Return the trimmed value of an environment variable, or None if it has none."""
     return trimmed(os.environ.get(name, "")) or None
 
 

@@ -209,7 +209,6 @@ def has_ended(guard: socket.socket) -> bool:
 
 
 def wait(descriptor: int, event: int, seconds: float) -> bool:
-    """Return whether a socket becomes ready in time."""
     with selectors.DefaultSelector() as selector:
         selector.register(descriptor, event)
         return bool(selector.select(max(0.0, seconds)))

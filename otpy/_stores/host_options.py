@@ -11,7 +11,6 @@ HOST = re.compile(r"(?:\[(?P<literal>[^\]]+)\]|(?P<name>[^:]*))(?::(?P<port>[0-9
 
 
 def listed_hosts(values: Iterable[str]) -> list[str]:
-    """Return the hosts in the values of ``host=``, each of which may be a list with commas."""
     return [host for value in values for host in map(trimmed, value.split(",")) if host]
 
 

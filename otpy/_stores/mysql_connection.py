@@ -72,7 +72,6 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
 
     @property
     def is_lost(self) -> bool:
-        """True if the connection has ended without ``close``."""
         return not self.open and not self._was_closed
 
     def limit(self, until: float | None) -> None:

@@ -31,7 +31,6 @@ NO_PRIMARY = "the session is read-only, so the server may be a standby"
 
 
 def is_postgres_url(text: str) -> bool:
-    """Return whether a string is a URL of PostgreSQL, in any of the forms that otpy takes."""
     return re.match(SCHEME, trimmed(text)) is not None
 
 

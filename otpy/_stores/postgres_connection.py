@@ -97,7 +97,6 @@ class Connection(psycopg.Connection[Row]):
 
     @property
     def could_switch_to_utf8(self) -> bool:
-        """True if the connection does not use UTF-8, although the server would support that."""
         setting = self.pgconn.parameter_status
         is_other = setting(b"client_encoding") not in (None, b"UTF8", b"utf8")
         return is_other and setting(b"server_encoding") not in NOT_FROM_UTF8

@@ -161,7 +161,6 @@ class Primary(Dialer[RedisUrl, Connection]):
             raise
 
     def ask(self, connection: Connection, until: float, *command: object) -> Any:
-        """Do what ``Connection.ask`` does, and give up the connection after an error."""
         with self._failing_over():
             return connection.ask(until, *command)
 

@@ -44,7 +44,6 @@ def is_inner_layer(value: object, outer: object) -> bool:
 
 
 def is_layer(value: object) -> bool:
-    """Return whether a value could be an application or a middleware."""
     return callable(value) and not isinstance(value, type)
 
 

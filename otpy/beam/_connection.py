@@ -172,7 +172,6 @@ class BeamConnection:
         self.beams.mesh.routing.busy((self.name, sender))
 
     def _let_go(self, sender: Pid | None) -> None:
-        """Release a process that ``_hold`` has made wait."""
         if sender is not None and sender in self._held:
             self._held.discard(sender)
             self.beams.sockets.soon(lambda: self.beams.mesh.routing.free((self.name, sender)))

@@ -166,7 +166,6 @@ def _request(place: str, what: str, lock: LockId) -> str:
 
 
 def _key_of(name: Any) -> Name:
-    """Return a name as it would come back from a BEAM node."""
     beams_of(current().node).beams.codec.encode(name, "name")  # may be an atom too many
     return Name.of(name, "name")
 

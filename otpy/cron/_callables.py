@@ -38,7 +38,6 @@ class Call:
 
 
 def starts_process(job: object) -> bool:
-    """Return whether a job is a class with ``start_link``, such as a GenServer."""
     return isinstance(job, type) and callable(getattr(job, "start_link", None))
 
 
@@ -56,7 +55,6 @@ def is_async(job: object) -> bool:
 
 
 def is_manager(value: object, protocol: str = "__enter__") -> bool:
-    """Return whether a value is a context manager; an async one with ``"__aenter__"``."""
     return hasattr(type(value), protocol)
 
 

@@ -182,7 +182,6 @@ def check_format(version: int | None) -> None:
 
 
 def read_number(made: Transaction, name: str) -> int | None:
-    """Return a value of ``otpy_cron_number``, or None if there is no such row."""
     found = made.rows("SELECT value FROM otpy_cron_number WHERE name = ?", name)
     return int(found[0][0]) if found else None
 

@@ -405,7 +405,6 @@ def _checked_date(at: datetime) -> datetime:
 
 
 def check_name(what: str, name: object) -> None:
-    """Raise ``BadArgument`` unless a value can name an entry or a job."""
     if not (name and _is_name(name)):
         raise BadArgument(f"{what}={shown(name)}; expected {_CHECKS['name'][1]}")
 

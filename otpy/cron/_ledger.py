@@ -401,7 +401,6 @@ class Turn:
         self.set_last_slots((at, change, name) for name, at in last.items())
 
     def set_last_slots(self, rows: Iterable[tuple[int, int, str]]) -> None:
-        """Store the columns ``last`` and ``change`` of entries. Each row ends with a name."""
         sql = "UPDATE otpy_cron_entry SET last = ?, change = ? WHERE name IN ({})"
         update_all(self.made, sql, rows)
 
@@ -684,7 +683,6 @@ class Turn:
         return sorted(holder.partition("/")[0] for holder in self.living_holders())
 
     def living_holders(self) -> set[str]:
-        """Return the holders that have given a sign of life in time."""
         rows = self.made.rows("SELECT holder FROM otpy_cron_node WHERE alive_until > ?", self.now)
         return {holder for (holder,) in rows}
 

@@ -367,6 +367,5 @@ def _check_text(what: str, text: object) -> None:
 
 
 def check_count(what: str, count: object, most: int) -> None:
-    """Raise ``BadArgument`` unless a request asks for a number of things up to ``most``."""
     if not is_whole(count, 0) or count > most:
         raise BadArgument(f"{what}={shown(count)}; expected an int from 0 to {most}")

@@ -85,7 +85,6 @@ class Roster:
         return [name for name in names if any(name in one.schedules for one in running)]
 
     def known_jobs(self) -> set[str]:
-        """Return the jobs that are declared by nodes which have not been taken for dead."""
         return {job for one in self.running() for job in one.jobs}
 
     def living(self, turn: Turn) -> list[Crontab]:

@@ -18,7 +18,6 @@ PROGRESS_STEPS = 100_000  # steps of SQLite's virtual machine between two signs 
 
 
 def is_locked_out(error: BaseException | None) -> bool:
-    """Return whether an error, or its cause, says that another connection has SQLite's lock."""
     return error is not None and (is_locked(error) or is_locked_out(error.__cause__))
 
 

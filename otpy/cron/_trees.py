@@ -12,7 +12,6 @@ from otpy.terms.values import is_list, is_tuple
 
 
 def crons_in(tree: Any, arg: Any = None) -> Iterator[CronOptions]:
-    """Yield the options of each ``Cron`` in a list of children, or below a ``Supervisor``."""
     for cls, args in classes_in(tree, arg):
         if issubclass(cls, Cron):
             yield args[0]

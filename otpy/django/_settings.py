@@ -55,7 +55,6 @@ class Settings:
         return worker_node(**given)()
 
     def joined(self) -> NodeOptions | None:
-        """Return the node's options, as ``joined_options`` does."""
         given = {option: value for option, value in self.node.items() if option != "name"}
         return joined_options(given) if self.node else None
 

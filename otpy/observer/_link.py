@@ -133,5 +133,4 @@ def is_address(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether only programs of this machine reach a host."""
     return host == "localhost" or (is_address(host) and ipaddress.ip_address(host).is_loopback)

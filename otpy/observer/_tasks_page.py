@@ -86,7 +86,6 @@ def _details(
 
 
 def _sample(poller: ClusterPoller, horde: HordeTasks) -> Sample:
-    """Return a sample of a horde's tasks, which all open pages share."""
     return poller._shared(("tasks", horde.name, *horde.nodes), horde.sample, COST_FACTOR)
 
 

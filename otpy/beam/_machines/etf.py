@@ -715,7 +715,6 @@ def _float_of_text(text: bytes) -> float:
 
 
 def remember(table: dict[Any, Any], key: Any, value: Any) -> None:
-    """Add an entry to a table of limited size, which is emptied when it is full."""
     if len(table) >= MAX_REMEMBERED:
         table.clear()
     table[key] = value
@@ -766,7 +765,6 @@ def _text(b: bytes, i: int) -> tuple[bytes, int]:
 
 
 def _within(b: bytes, start: int, end: int) -> bytes:
-    """Return the bytes from ``start`` to ``end``. Raises ``BadTerm`` if there are fewer."""
     if end > len(b):
         raise BadTerm("the term is cut short")
     return b[start:end]

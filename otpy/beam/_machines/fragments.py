@@ -74,7 +74,6 @@ class Partial:
 
     @property
     def memory(self) -> int:
-        """About how many bytes it takes."""
         return self.size + OVERHEAD * len(self.parts)
 
     @property

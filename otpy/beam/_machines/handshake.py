@@ -99,7 +99,6 @@ class Peer:
 
     @property
     def fragments(self) -> bool:
-        """True if the node takes long messages in fragments."""
         return bool(self.flags & FRAGMENTS)
 
     @property
@@ -210,7 +209,6 @@ class Side:
         self.peer: Peer | None = None  # what the other node claims to be, without proof
 
     def _expect(self, tag: bytes, handler: Callable[[bytes], Step]) -> None:
-        """Note the tag of the message that comes next, and the method that handles it."""
         self._next = tag
         self._handler = handler
 

@@ -447,7 +447,6 @@ class BeamLink:
 
 
 def _expect(control: tuple[Any, ...], *kinds: type | tuple[type, ...]) -> None:
-    """Raise ``ValueError`` unless the elements of a control message have these types."""
     if len(control) <= len(kinds) or not all(map(isinstance, control[1:], kinds)):
         raise ValueError(f"control message {control!r:.80}")
 

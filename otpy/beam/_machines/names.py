@@ -158,7 +158,6 @@ class BeamNames:
         return self._give_up(claim)  # ``tick`` applies again
 
     def tick(self) -> Effects:
-        """Apply for the names that have no face."""
         return [Apply(claim) for claim in self.claims.values() if claim.face is None]
 
     # Connections.

@@ -173,5 +173,4 @@ class BeamGroups(Groups):
         return self._piece(peer, True)
 
     def unmet(self, nodes: list[str]) -> list[str]:
-        """Return the nodes whose ``pg`` has not answered yet."""
         return [node for node in nodes if node not in self.peers]

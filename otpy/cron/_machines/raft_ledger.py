@@ -87,5 +87,4 @@ def changes_since(version: int, state: Tables) -> list[Changes] | None:
 
 
 def whole(state: Tables) -> tuple[int, Changes]:
-    """Return the version and a copy of all rows, as a query."""
     return state.version, dict(state.rows)
