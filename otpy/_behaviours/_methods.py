@@ -395,8 +395,9 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
         if isinstance(arguments, str):
             return refusal(arguments)
     if method.may_be_patched:
-        present = vars(type(server)).get(method.name, method.namespace.get(method.name))
-        if present is not method and (complaint := method.patch_complaint(type(server))):
+        cls: type[object] = server.__class__
+        present = vars(cls).get(method.name, method.namespace.get(method.name))
+        if present is not method and (complaint := method.patch_complaint(cls)):
             return refusal(complaint)
     check = None
     if method.is_read_only and host.checks_read_only:

@@ -160,7 +160,7 @@ def _begun(event: Event, ended: float) -> tuple[Undone, str, float, float] | Non
     """Return the fault that an event begins: the key that undoes it, its text, start and end."""
     now = event.instant
     if event.kind == "fault":
-        key = (FAULTS.get(type(event.what), "cut"), getattr(event.what, "node", ""))
+        key = (FAULTS.get(event.what.__class__, "cut"), getattr(event.what, "node", ""))
         return key, str(event.what), now, now + event.detail
     if event.kind not in HELD or (event.kind, event.what) == ("skew", 1.0):
         return None

@@ -71,7 +71,7 @@ def on_node[**P, T](fn: Callable[P, T], *, links: bool = False) -> OnNode[P, T]:
 
 def calling_node(fn: Callable[..., Any]) -> CallingNode:
     """Do as ``on_node``, for a function whose own parameter ``node`` becomes ``name``."""
-    return _as_process(fn, links=False, takes_node=True)
+    return cast("CallingNode", _as_process(fn, links=False, takes_node=True))
 
 
 def _as_process(

@@ -128,7 +128,7 @@ class Cluster:
         self._forks_are_ours = self._forks is None
         self._namespaces: Namespaces | None = None
         self._programs: dict[str, Program | None] = dict.fromkeys(names)
-        self._cuts = {  # (sender, receiver)
+        self._cuts: set[tuple[str, str]] = {  # (sender, receiver)
             (other, name) for name in names for other in self._options[name].pop("refused")
         }
 
