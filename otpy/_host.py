@@ -9,7 +9,7 @@
 | name what is late | in its last line and exit code   | in the log                         |
 | stop the node     | in the time that is left         | the same, if the node is its own   |
 
-``Node.stop`` stops the trees that have no host, with the same functions of ``behaviours``.
+``Node.stop`` stops the trees that have no host, with the same functions of ``_behaviours``.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,8 +1,7 @@
 """A simulated cluster: nodes, their meshes and global names, in one thread under a seed.
 
 Time is virtual and the network is in memory. The seed decides which process runs next and how long
-a frame travels, so the same seed gives the same run. ``faults.py`` defines the faults, and
-``search.py`` looks for a seed under which a test fails.
+a frame travels, so the same seed gives the same run.
 """
 
 from collections.abc import Callable, Sequence

@@ -17,10 +17,7 @@ from otpy.terms.texts import shown
 
 @dataclass(slots=True, eq=False)
 class _File:
-    """A file, and the writes since its last fsync.
-
-    Each write in ``pending`` comes with whether it replaces the content or adds to it.
-    """
+    """Each write in ``pending`` comes with whether it replaces the content or adds to it."""
 
     lasting: bytes = b""
     pending: list[tuple[bool, bytes]] = field(default_factory=list[tuple[bool, bytes]])

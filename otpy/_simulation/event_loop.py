@@ -92,11 +92,7 @@ class SimulatedPool:
 
 
 class SimulatedLoop(asyncio.AbstractEventLoop):
-    """The event loop of one simulated node.
-
-    Methods that need I/O (sockets, pipes, signals, subprocesses, an executor of
-    threads) raise ``NotSimulated``. The default executor is the node's simulated pool.
-    """
+    """The event loop of one simulated node. Methods that need I/O raise ``NotSimulated``."""
 
     def __init__(self, node: "Node", sched: "SimulatedScheduler") -> None:
         self.node = node
@@ -119,7 +115,6 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.Handle:
-        """Run a callback soon. Callbacks of the same process run in the order of the calls."""
         self._check_open()
         handle = asyncio.Handle(callback, args, self, context)
         self._enqueue(handle, handle.get_context().get(TASK_PROCESS))

@@ -131,8 +131,6 @@ def instant_of(node: Node, deadline: float) -> float:
 
 
 class SimulatedScheduler(Scheduler):
-    """A scheduler that runs on its caller's thread, in ``drive``."""
-
     simulated = True
 
     def __init__(self, seed: int) -> None:

@@ -1,9 +1,7 @@
 """Run a test of a cluster under many seeds, with faults that are drawn from each seed.
 
-``SimulationFailed`` reports the first seed that fails, with a minimal list of faults, the command
-that replays it and a timeline of the run. Each failing run is repeated. If the repetition gives
-another result, the test has read a clock or a source of randomness that is not the simulation's,
-and the report says so.
+Each failing run is repeated. If the repetition gives another result, the test has read a clock or a
+source of randomness that is not the simulation's, and the report says so.
 """
 
 import inspect

@@ -7,12 +7,12 @@ ensure_all_started = _wrap.awaited(_sync.ensure_all_started)
 """Start applications, each after those it needs; return the names that this call started."""
 
 ensure_started = _wrap.awaited(_sync.ensure_started)
-"""Start an application unless it runs. ``Application.ensure_started/2``."""
+"""Start an application unless it runs."""
 
 start = _wrap.awaited(_sync.start)
 """Load and start an application; return when its ``start`` and start phases have finished."""
 
 stop = _wrap.awaited(_sync.stop)
-"""Stop an application; return when it has ended. ``Application.stop/1``."""
+"""Stop an application; return when it has ended."""
 
 _wrap.export(globals())

@@ -16,18 +16,18 @@ async_stream_nolink = _wrap.streamed(_sync.async_stream_nolink)
 """Return the iterator of ``async_stream``, without links between the tasks and the caller."""
 
 children = _wrap.awaited(_sync.children)
-"""Return the pids of the supervisor's tasks. ``Task.Supervisor.children``."""
+"""Return the pids of the supervisor's tasks."""
 
 start_child = _wrap.awaited(_sync.start_child)
 """Start ``fn(*args)`` as a child that sends no reply; return its pid."""
 
 start_link = _wrap.on_node(_sync.start_link, links=True)
-"""Start a supervisor of tasks, linked to the caller. ``Task.Supervisor.start_link``."""
+"""Start a supervisor of tasks, linked to the caller."""
 
 stop = _wrap.awaited(_sync.stop)
 """Stop a task supervisor, and all its tasks at once."""
 
 terminate_child = _wrap.awaited(_sync.terminate_child)
-"""Stop a task. Raises ``ChildError("not_found")``. ``Task.Supervisor.terminate_child``."""
+"""Stop a task. Raises ``ChildError("not_found")``."""
 
 _wrap.export(globals())

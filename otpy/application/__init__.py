@@ -91,10 +91,11 @@ class ApplicationInfo(NamedTuple):
 def load(app: str | ApplicationSpec, *, path: str | Path | None = None) -> None:
     """Load an application and those it includes: set their environments, but start nothing.
 
-    ``path``: a TOML file, or a directory, which stands for the nearest ``pyproject.toml`` from
-    there upwards. This file is searched first, also by later loads on this node. Raises
-    ``ApplicationError``: ("already_loaded", name), ("no such application", name); and
-    ``BadArgument`` for an invalid specification. ``Application.load/1``.
+    ``path`` is a TOML file, or a directory, which stands for the nearest ``pyproject.toml`` from
+    there upwards. This file is searched first, also by later loads on this node.
+
+    Raises ``ApplicationError`` with ``("already_loaded", name)`` or
+    ``("no such application", name)``, and ``BadArgument`` for an invalid specification.
     """
     ours = tables()
     if path is not None:
@@ -114,7 +115,7 @@ def load(app: str | ApplicationSpec, *, path: str | Path | None = None) -> None:
 
 
 def ensure_loaded(app: str) -> None:
-    """Load an application unless it is loaded. ``Application.ensure_loaded/1``."""
+    """Load an application unless it is loaded."""
     _loaded(check_name(app), app)
 
 
@@ -129,7 +130,7 @@ def _loaded(name: str, app: str | ApplicationSpec) -> None:
 
 
 def unload(app: str) -> None:
-    """Unload an application, its environment and those it includes. ``Application.unload/1``.
+    """Unload an application, its environment and those it includes.
 
     Raises ``ApplicationError``: ("not_loaded", name), ("running", name).
     """
@@ -142,13 +143,15 @@ def unload(app: str) -> None:
 def start(app: str, type: Type = "temporary") -> None:
     """Load and start an application; return when its ``start`` and start phases have finished.
 
-    ``type`` decides what happens when the application ends by itself or fails to start:
-    "temporary", only a report; "permanent", the node stops; "transient", the node stops unless the
-    reason is "normal". Raises ``ApplicationError``: ("not_started", dependency),
-    ("not_running", dependency), ("already_started", name), ("no such application", name),
-    ``(why, (cls, "start", (type, args)))`` or ("bad_return", ...). ``Application.start/2``.
+    ``type`` decides what happens when the application ends by itself or fails to start. With
+    "temporary", otpy only logs that. With "permanent", the node stops. With "transient", the node
+    stops unless the reason is "normal".
 
-    If the node stops for this reason, ``Node.wait`` returns
+    Raises ``ApplicationError``: ("not_started", dependency), ("not_running", dependency),
+    ("already_started", name), ("no such application", name),
+    ``(why, (cls, "start", (type, args)))`` or ("bad_return", ...).
+
+    If the application stops the node, ``Node.wait`` returns
     ``("application_terminated", name, why)`` or ``("application_start_failure", name, why)``.
     """
     _check_type(type)
@@ -158,7 +161,7 @@ def start(app: str, type: Type = "temporary") -> None:
 
 
 def ensure_started(app: str, type: Type = "temporary") -> None:
-    """Start an application unless it runs. ``Application.ensure_started/2``."""
+    """Start an application unless it runs."""
     _check_type(type)
     current_for_blocking("application.ensure_started")
     _ensure(check_name(app), type)
@@ -181,7 +184,7 @@ def ensure_all_started(
     """Start applications, each after those it needs; return the names that this call started.
 
     If an application does not start, those that this call started are stopped again and
-    ``ApplicationError((name, why))`` is raised. ``Application.ensure_all_started/2``.
+    ``ApplicationError((name, why))`` is raised.
     """
     _check_type(type)
     current_for_blocking("application.ensure_all_started")
@@ -231,7 +234,7 @@ def _add_in_order(order: list[str], name: str, above: tuple[str, ...], is_option
 
 
 def stop(app: str, timeout: Seconds | None = None) -> None:
-    """Stop an application; return when it has ended. ``Application.stop/1``.
+    """Stop an application; return when it has ended.
 
     It calls ``prep_stop``, sends "shutdown" to the top process and waits for its end, and calls
     ``stop``. Then it kills the other processes that the application has started, down to nine
@@ -263,21 +266,18 @@ def _ask(app: str, what: str, *request: Any) -> None:
 
 
 def get_env(app: str, key: str, default: Any = None) -> Any:
-    """Return a value of the environment, or ``default``. ``Application.get_env/3``."""
+    """Return a value of the environment, or ``default``."""
     return tables().env.get(check_name(app), {}).get(_check_key(key), default)
 
 
 def fetch_env(app: str, key: str) -> tuple[Literal["ok"], Any] | Literal["error"]:
-    """Return ``("ok", value)``, or "error" if there is no value. ``Application.fetch_env/2``."""
+    """Return ``("ok", value)``, or "error" if there is no value."""
     values = tables().env.get(check_name(app), {})
     return ("ok", values[key]) if _check_key(key) in values else "error"
 
 
 def fetch_env_(app: str, key: str) -> Any:
-    """Return a value of the environment. Raises ``BadArgument`` if there is none.
-
-    ``Application.fetch_env!/2``.
-    """
+    """Return a value of the environment. Raises ``BadArgument`` if there is none."""
     if (found := fetch_env(app, key)) != "error":
         return found[1]
     ours = tables()
@@ -288,12 +288,12 @@ def fetch_env_(app: str, key: str) -> Any:
 
 
 def get_all_env(app: str) -> dict[str, Any]:
-    """Return a copy of the environment; empty if there is none. ``Application.get_all_env/1``."""
+    """Return a copy of the environment; empty if there is none."""
     return dict(tables().env.get(check_name(app), {}))
 
 
 def put_env(app: str, key: str, value: Any, *, persistent: bool = False) -> None:
-    """Set a value. ``Application.put_env/4``.
+    """Set a value of the environment.
 
     When the application is loaded, its specification replaces values that were set before, except
     ``persistent`` ones. Those also survive ``unload``.
@@ -305,7 +305,7 @@ def put_env(app: str, key: str, value: Any, *, persistent: bool = False) -> None
 def put_all_env(
     config: Mapping[str, Any] | Sequence[tuple[str, Any]], *, persistent: bool = False
 ) -> None:
-    """Set many values: ``{app: {key: value}}``, or pairs. ``Application.put_all_env/2``.
+    """Set many values: ``{app: {key: value}}``, or pairs.
 
     If any part of ``config`` is invalid, it raises ``BadArgument`` and sets nothing.
     """
@@ -329,7 +329,7 @@ def _config(config: object) -> dict[str, dict[str, Any]]:
 
 
 def delete_env(app: str, key: str, *, persistent: bool = False) -> None:
-    """Delete a value, with ``persistent`` also a persistent one. ``Application.delete_env/3``."""
+    """Delete a value, with ``persistent`` also a persistent one."""
     check_flag("persistent", persistent)
     tables().delete(check_name(app), _check_key(key), persistent)
 
@@ -341,10 +341,7 @@ def _check_key(key: object) -> str:
 
 
 def prep_config_change() -> dict[str, dict[str, Any]]:
-    """Return the environments of the running applications, for a later ``config_change``.
-
-    ``application_controller:prep_config_change/0``.
-    """
+    """Return the environments of the running applications, for a later ``config_change``."""
     ours = tables()
     return {name: dict(ours.env.get(name, {})) for name in list(ours.running)}
 
@@ -355,7 +352,6 @@ def config_change(before: dict[str, dict[str, Any]]) -> None:
     For each application whose environment differs, this process calls its
     ``config_change(changed, new, removed)``. If any of these raise, then after the last one
     ``ApplicationError([("config_change", name, why), ...])`` is raised.
-    ``application_controller:config_change/1``.
     """
     ours = tables()
     failed: list[tuple[str, str, Any]] = []
@@ -386,7 +382,7 @@ def config_change(before: dict[str, dict[str, Any]]) -> None:
 def spec(app: str, key: str | None = None) -> Any:
     """Return an application's ``ApplicationSpec``, or one key of it; None if it is not loaded.
 
-    Raises ``BadArgument`` for a key that no specification has. ``Application.spec/1,2``.
+    Raises ``BadArgument`` for a key that no specification has.
     """
     if key is not None and key not in KEYS:
         raise BadArgument(
@@ -405,7 +401,6 @@ def get_application(module: ByName[str | ModuleType | type | Callable[..., Any]]
     """Return the loaded application that a module, class or function belongs to, or None.
 
     An application consists of its ``modules`` and the module of its callback class.
-    ``Application.get_application/1``.
     """
     if isinstance(module, str):
         name = module

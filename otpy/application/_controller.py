@@ -126,8 +126,6 @@ def phases_of(spec: ApplicationSpec, loaded: dict[str, ApplicationSpec]) -> Phas
 
 @dataclass(slots=True)
 class RunningApplication:
-    """The state of a master."""
-
     job: StartPlan
     app: Application = field(default_factory=Application)
     top: Pid | None = None

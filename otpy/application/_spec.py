@@ -83,11 +83,13 @@ class Application:
 class ApplicationSpec:
     """An application's specification, OTP's ``.app`` file.
 
-    ``mod`` is the callback class (also as "module:Class") or ``(class, args)``; without it the
-    application is a library, which starts no process. ``applications`` must be started before;
-    those also in ``optional_applications`` only if they can be found. ``included_applications`` are
-    loaded with the application, which starts them itself. ``start_phases`` are ``(phase, args)``
-    pairs, or phases alone. ``modules`` are names of modules, for ``get_application``.
+    - ``mod`` is the callback class (also as "module:Class") or ``(class, args)``. Without it, the
+      application is a library, which starts no process.
+    - ``applications`` must be started before this one. Those that are also in
+      ``optional_applications`` are skipped if they cannot be found.
+    - ``included_applications`` are loaded with the application, which starts them itself.
+    - ``start_phases`` are ``(phase, args)`` pairs, or phases alone.
+    - ``modules`` are names of modules, for ``get_application``.
     """
 
     name: str
@@ -134,10 +136,7 @@ def check_name(name: object) -> str:
 
 
 def check_env(name: str, env: object) -> dict[str, Any]:
-    """Return a copy of an environment: a mapping, or pairs, with strings as keys.
-
-    Raises ``BadArgument`` for anything else.
-    """
+    """Return a copy of an environment: a mapping, or pairs, with strings as keys."""
     prefix = f"application: {name}; "
     pairs: Sequence[Any]
     if is_mapping(env):

@@ -30,8 +30,6 @@ OK, REPLY, NO_REPLY, STOP, STOP_AND_REPLY, OTHER, UNREADABLE = range(7)  # the k
 
 
 class Callbacks:
-    """An object of the server's class, and its state."""
-
     def __init__(self, child: "Child") -> None:
         self.child = child
         self.module: Any = None

@@ -1,7 +1,4 @@
-"""Programs of the operating system: the current process runs one below a child OS process.
-
-The child starts the program, passes a stop on, and reports the end (``_command_parent.py``).
-"""
+"""Runs a program of the operating system below a child OS process (``_command_parent.py``)."""
 
 from collections.abc import Callable, Sequence
 

@@ -56,8 +56,6 @@ class _Disturbed(Exception):
 
 
 class ReentrantWire(Wire):
-    """A wire that stays intact when its use is interrupted."""
-
     def __init__(self, sock: socket.socket) -> None:
         super().__init__(sock)
         sock.setblocking(False)

@@ -46,10 +46,7 @@ IMMUTABLE = frozenset((bool, int, float, bytes, type(None), Pid))
 
 
 def seal(item: Any) -> Any:
-    """Return the item that enters the mailbox; called by its sender. Raises ``NotSendable``.
-
-    What the sender does to the value afterwards has no effect.
-    """
+    """Pack an item on its sender's thread, so that the sender's later changes have no effect."""
     kind = type_of(item)
     if issubclass(kind, (Call, Cast)):
         if type_of(item.request) not in IMMUTABLE and type_of(item.request) is not Sealed:

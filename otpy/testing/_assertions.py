@@ -206,7 +206,7 @@ def refute_receive(
     timeout: Seconds | None = CONFIGURED,
     message: str | None = None,
 ) -> None:
-    """Fail the test if a matching message comes within ``timeout`` seconds: ``refute_receive``.
+    """Fail the test if a matching message comes within ``timeout`` seconds.
 
     The default is the ini option ``otpy_refute_receive_timeout``, or 0.1 seconds, as in ExUnit.
     In a coroutine use ``await otpy.testing.aio.refute_receive``.

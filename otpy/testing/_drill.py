@@ -1,8 +1,4 @@
-"""Drills: rehearse a deploy or an outage on a real application while its clients keep sending.
-
-This file has the operations. ``_hosts.py`` runs the nodes, ``_witness.py`` has the clients, and
-``tally.py`` counts.
-"""
+"""Drills: rehearse a deploy or an outage on a real application while its clients keep sending."""
 
 import time
 from abc import ABC, abstractmethod
@@ -227,7 +223,7 @@ class Drill:
     def call(self, host: str, fn: Target, *args: Any, timeout: Seconds = CALL_TIMEOUT) -> Any:
         """Return the result of ``fn(*args)`` on a host, as ``Cluster.call`` does.
 
-        ``fn`` may be ``"module:function"``. The node runs the function of its own release.
+        The node runs the function of its own release.
         """
         return self._witness.call(self._chosen(host), fn, args, in_seconds(timeout))
 

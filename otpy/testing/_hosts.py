@@ -46,8 +46,6 @@ LS_TIMEOUT = 2.0  # seconds that ``otpy ls`` waits for a node
 
 @dataclass(slots=True)
 class Host:
-    """A host, and the state of the node on it."""
-
     letter: str
     slot: str
     node: str

@@ -117,9 +117,6 @@ def _warn(text: str) -> None:
     print(clean(f"otpy cron: {text}", keep="\n"), file=sys.stderr)
 
 
-# The crontabs of a tree.
-
-
 def crontabs(target: str) -> list[CronOptions]:
     """Return the options of each ``Cron`` in a tree. Raises ``NoTarget`` if there is none."""
     if _is_ledger(target):
@@ -199,9 +196,6 @@ def _ledger_with(target: str, name: str, node: str | None) -> Generator[Requests
 
 def _exists(requests: Requests) -> bool:
     return requests.ledger.database.exists()
-
-
-# The actions.
 
 
 def _explain(expression: str, zone: str, days: Any) -> int:

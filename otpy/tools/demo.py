@@ -74,7 +74,6 @@ class Timeline:
         self.write(f"{clocks.monotonic() - self.start:8.3f} s  {'  '.join(cells)}  {text}")
 
     def write(self, line: str) -> None:
-        """Print a line unchanged. Raises ``Unread``."""
         try:
             print(line, file=self.out, flush=True)
         except OSError as error:
@@ -99,7 +98,6 @@ class Demo:
         self.timeline.show(self.members.values(), text)
 
     def start(self, short: str) -> None:
-        """Start a node. Raises ``DemoFailed`` in a bundle."""
         if why := why_no_python():
             raise DemoFailed(why)
         name = f"{short}@{HOST}"
@@ -130,10 +128,7 @@ class Demo:
             raise DemoFailed(f"{name} has ended and cannot {command}: {error}") from None
 
     def until(self, condition: Callable[[], bool], what: str) -> float:
-        """Take events until ``condition`` is true; return the latest time of these events.
-
-        Raises ``DemoFailed`` after ``STEP_TIMEOUT`` seconds.
-        """
+        """Take events until ``condition`` is true; return the latest time of these events."""
         limit = clocks.monotonic() + STEP_TIMEOUT
         at = clocks.monotonic()
         while not condition():
@@ -273,11 +268,7 @@ def _ended_by_signals() -> Generator[None]:
 
 
 def run(*, keep: bool = False, plain: bool = False) -> int:
-    """Run the demo and return the exit code.
-
-    The code is 0 if every step succeeded, also if Ctrl-C then ends a cluster that ``keep`` left
-    running. It is 1 if a step failed or the output cannot be written.
-    """
+    """The exit code is 1 if a step has failed or the output cannot be written, and otherwise 0."""
     out: TextIO | None = sys.stdout
     if out is None:  # the process was started without a standard output
         sys.stderr.write("otpy demo: standard output is closed\n")

@@ -25,7 +25,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
-    """Print the value as ``repr`` gives it there, or the traceback."""
     node = the_node(cluster, options.on)
     (answer,) = cluster.ask("eval", of=[node], expression=options.expression, asker=_asker())
     if output.json:

@@ -32,7 +32,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
-    """Print the events that the nodes have kept, the latest last."""
     event: str | None = options.event
     if event is not None and "." not in event:  # otpy's own events are in lower case
         event = event.lower()

@@ -22,8 +22,6 @@ BAR_WIDTH = 24  # columns of the bar itself
 
 
 class Output:
-    """The standard output of a command."""
-
     def __init__(self, stream: TextIO, environment: Mapping[str, str], as_json: bool) -> None:
         self.stream = stream
         self.json = as_json

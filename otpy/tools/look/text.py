@@ -33,7 +33,6 @@ def clean(text: str, keep: str = "") -> str:
 
 
 def columns(text: str) -> int:
-    """Return how many columns a text takes."""
     return len(text) if text.isascii() else sum(map(_columns, text))
 
 
@@ -121,7 +120,6 @@ def share(ratio: float | None) -> str:
 
 
 def size(number: float | None) -> str:
-    """Return a number of bytes."""
     if number is None:
         return UNKNOWN
     unit = 0
@@ -161,7 +159,6 @@ def uptime(seconds: float | None) -> str:
 
 
 def ago(at: float | None) -> str:
-    """Return how long ago something happened."""
     return UNKNOWN if at is None else f"{period(clocks.unix_time() - at)} ago"
 
 

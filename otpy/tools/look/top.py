@@ -77,7 +77,7 @@ class Snapshot:
 
     @property
     def silent(self) -> list[Item]:
-        """The answers of nodes that have none."""
+        """The entries of the nodes that have not answered."""
         return [one for one in self.answers if one["error"]]
 
     def _sum(self, key: str) -> int:

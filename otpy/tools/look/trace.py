@@ -31,7 +31,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: Cluster, options: argparse.Namespace, output: Output) -> int:
-    """Print the events of the process until the trace ends, and then why it has ended."""
     found = the_process(cluster, options.process)
     if found.row is None:
         raise CommandError(

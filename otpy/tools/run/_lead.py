@@ -64,8 +64,6 @@ class Job(Service, restart="transient"):
 
 
 class LeadProgram(Program):
-    """A run of one elected command."""
-
     child: type[Service] = Service
 
     def __init__(self, options: Options, pipe: Pipe, name: str, args: list[str]) -> None:

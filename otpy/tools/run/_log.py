@@ -47,8 +47,6 @@ def stderr_handler() -> "logging.StreamHandler[Any]":
 
 
 class Log:
-    """The configuration of ``logging`` in one program."""
-
     def __init__(self, handler: "logging.StreamHandler[Any]") -> None:
         self.handler = handler
         self._level: int | None = None  # the level of otpy's loggers after the import
@@ -56,7 +54,6 @@ class Log:
         self._overridden: int | None = None  # the root's level, while otpy's loggers ignore it
 
     def begin(self, log_format: str, level: int) -> None:
-        """Log to stderr, as the command's options say."""
         self.handler.setFormatter(formatter_of(log_format))
         self.handler.setLevel(level)
         if level > logging.DEBUG:

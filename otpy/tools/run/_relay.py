@@ -29,8 +29,6 @@ class Arrival(NamedTuple):
 
 
 class Duplicates:
-    """Recognizes the second arrival of a signal."""
-
     def __init__(self) -> None:
         self._unpaired: list[Arrival] = []
 

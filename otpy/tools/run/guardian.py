@@ -119,8 +119,6 @@ def name_of(number: int) -> str:
 
 
 class Guardian:
-    """The programs, and the signals that came for them."""
-
     def __init__(
         self, command: str = "otpy run", relayed: frozenset[int] = frozenset(), once: bool = False
     ) -> None:

@@ -30,7 +30,6 @@ STANDARD = frozenset(
 
 
 def escaped(text: str) -> str:
-    """Return a text in which the control characters, except tab and newline, are spelled out."""
     return UNSAFE.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
 
 

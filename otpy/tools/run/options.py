@@ -5,8 +5,6 @@ cookie, because other users would see it in the list of processes.
 
 Values come from files that were edited on Windows, and from mounted secrets. So blanks, line ends
 and a byte-order mark around a value do not count, nor does the letter case of a fixed word.
-
-A wrong value ends the program with one line, which names the option or variable it came from.
 """
 
 import argparse
@@ -665,10 +663,7 @@ def _own_cookie() -> str:
 
 
 def name_of(options: Options, local: bool) -> str:
-    """Return the node's name. Without ``--name`` it has the module's name and the process's id.
-
-    Raises ``BadArgument`` if the address of this host is needed and cannot be found out.
-    """
+    """Return the node's name. Without ``--name`` it has the module's name and the process's id."""
     given = options.name
     if given is not None and "@" in given:
         return given

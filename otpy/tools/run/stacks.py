@@ -1,6 +1,6 @@
 """Finding the user's code in the stacks that ``faulthandler`` writes.
 
-The guardian imports this file. It repeats some paths of ``runtime``, so that it loads none of that.
+The guardian imports this file. It repeats some paths of ``_runtime`` to avoid importing that.
 """
 
 import os
