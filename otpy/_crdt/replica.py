@@ -41,10 +41,7 @@ class Replica:
         self.greeted: dict[str, Ref] = {}  # monitors that tell if a node has no replica
 
     def start(self, expects: bool = False) -> None:
-        """Look for the peers, and begin to exchange vectors at intervals.
-
-        With ``expects``, ``Exchange.is_synced`` also waits for the peers that are still unknown.
-        """
+        """With ``expects``, ``Exchange.is_synced`` also waits for peers that are still unknown."""
         self.expects = expects
         self.me.node.own(Role).is_service = True
         for up in self.me.node.connections.watch(self.me):
@@ -58,10 +55,7 @@ class Replica:
                 self._greet(node)
 
     def handle(self, message: Any) -> list[Key] | None:
-        """Handle a message to the server; return the keys that may have changed.
-
-        Returns None for a message that is not about replicas.
-        """
+        """Return the keys that may have changed, or None if the message is not about replicas."""
         now = self.me.node.clock.now()
         match message:
             case (str("horde"), body):

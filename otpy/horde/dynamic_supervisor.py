@@ -269,8 +269,7 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
 
     ``store`` makes the servers durable. It is the URL of an SQLite, PostgreSQL or MySQL database,
     or a function that returns the URL. In Django, pass ``DatabaseStore()``. All nodes need the same
-    database. On each node, a horde uses at most two connections, and all hordes with the same
-    ``store`` use at most four.
+    database.
 
     ``idle_timeout`` stops a server that has had no call or cast for this long, and a state that is
     not saved is then lost. By default, idle servers keep running. A pending ``process.send_after``
@@ -537,8 +536,7 @@ def which_children(horde: Name) -> list[ChildInfo]:
 
     If the horde runs servers of keys, this function asks each reachable node for its servers, and
     warns of a node that does not answer within five seconds. That wait would block an event loop,
-    so use ``aio.horde.dynamic_supervisor.which_children`` in a coroutine. For a horde without keys,
-    the function asks no other node.
+    so use ``aio.horde.dynamic_supervisor.which_children`` in a coroutine.
     """
     node = current().node
     found = find(node, horde)
@@ -631,8 +629,7 @@ def wait_for_quorum(horde: Name, timeout: Seconds | None = CALL_TIMEOUT) -> None
 def redistribute(horde: Name) -> None:
     """Move the children of this node that belong on other nodes, for example after a node joins.
 
-    If a child's class has the method ``may_move``, the horde calls it first, and the child stays if
-    the result is False. That child is asked again after a minute at the earliest.
+    A child can refuse to move by returning False from its method ``may_move``.
     """
     me = current_for_blocking("horde.dynamic_supervisor.redistribute")
     gen_server.call(find(me.node, horde).pid, ("redistribute",), timeout=None)

@@ -215,11 +215,7 @@ def register(registry: Name, key: Any, value: Any) -> Pid:
 def _register(
     found: LocalRegistry, key: Any, value: Any, pid: Pid, via: bool = False
 ) -> Pid | None:
-    """Register a process. Return None if that worked, and otherwise the key's holder.
-
-    A key that a horde's child takes while it starts is reserved for that child. No other child gets
-    the key while its owner is moving or unreachable.
-    """
+    """Register a process. Return None if that worked, and otherwise the key's holder."""
     made = stored_key(key)
     kept = stored(value)
     local = local_child_of(current())

@@ -17,8 +17,6 @@ read gives you a new copy. A node that cannot decode an entry's metadata leaves 
 reports this as ``unreadable_values``. The entry appears within a second after the node has imported
 the missing class.
 
-Each function also names its counterpart in Elixir's ``Phoenix.Tracker`` or ``Phoenix.Presence``.
-
 ## Joins and leaves
 
 To react when somebody joins or leaves, subclass ``Presence`` and define ``handle_diff``. Start your
@@ -196,13 +194,8 @@ class Presence(GenServer[S], Generic[S]):
     """The child that tracks who is present in each topic, for the module ``otpy.presence``.
 
     Give every node the same child, such as ``(Presence, {"name": "users"})``. To react when
-    somebody joins or leaves, start a subclass instead. Its name defaults to the class itself::
-
-        class Users(Presence):
-            def handle_diff(self, diff, state):
-                for topic, (joins, leaves) in diff.items(): ...
-
-        children = [Users]
+    somebody joins or leaves, start [a subclass](otpy.presence.md#joins-and-leaves) instead. Its
+    name defaults to the class itself.
 
     Your subclass is a ``GenServer``, with the usual class options and callbacks. To pass an
     argument to its ``init``, write the child as ``(Users, {"arg": value})``.

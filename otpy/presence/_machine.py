@@ -79,7 +79,7 @@ class Remote:
 
 
 class Presences:
-    """The machine.
+    """The state machine of a presence tracker on one node.
 
     ``topics`` has the stored metadata of each visible process, by topic and key. Other threads may
     copy these dicts at any time.

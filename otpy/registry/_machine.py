@@ -1,8 +1,8 @@
 """The tables of a registry: the keys of each process, with their values.
 
-Two rules. A caller that changes a table must hold its lock. Reading needs no lock, because each
-read is a single operation on a dict, or uses a copy made by one. The cost of removing the entries
-of a process depends only on their number, not on the size of the table.
+A caller that changes a table must hold its lock. Reading needs no lock, because each read is a
+single operation on a dict, or uses a copy made by one. The cost of removing the entries of a
+process depends only on their number, not on the size of the table.
 
 ``exact`` returns a key of a ``PLAIN`` type as it is. Such keys are the usual ones, so the methods
 that are called most do without the call.

@@ -1,10 +1,10 @@
 """The exchange of a replicated map between the processes that keep its replicas.
 
-Theory of operation. A replica sends its own events to every peer at once, and never the events of
-others. Because a session of two nodes loses nothing while it lasts, that is enough in quiet times.
-The rest is repaired by vectors: when two replicas meet, and at intervals while there was a change,
-each sends the other its vector, and the one that has seen more answers with the difference. Only
-one such answer is on its way to a peer at a time.
+A replica sends its own events to every peer at once, and never the events of others. Because a
+session of two nodes loses nothing while it lasts, that is enough in quiet times. The rest is
+repaired by vectors: when two replicas meet, and at intervals while there was a change, each sends
+the other its vector, and the one that has seen more answers with the difference. Only one such
+answer is on its way to a peer at a time.
 
 | event                            | effect                                             |
 |----------------------------------|----------------------------------------------------|
@@ -44,8 +44,6 @@ LAST_CHANGES_TIMEOUT = 10.0  # seconds after the end of a replica for its last c
 
 @dataclass(slots=True)
 class Send:
-    """Send a message to a replica on another node."""
-
     pid: Pid
     message: Message
 
@@ -64,10 +62,7 @@ Effects = list[Effect]
 
 @dataclass(slots=True)
 class Peer:
-    """A replica on another node.
-
-    ``seen`` is all that it has ever said that it has seen, ``latest`` its latest vector.
-    """
+    """``seen`` is all that the peer has ever said it has seen, and ``latest`` its last vector."""
 
     pid: Pid
     seen: Vector = field(default_factory=dict[Pid, int])
@@ -151,10 +146,7 @@ class Exchange:
         return effects
 
     def flush(self, ask: bool = False) -> Effects:
-        """Send the own events that the peers were not sent yet.
-
-        With ``ask`` the peers answer at once with what they have seen then.
-        """
+        """With ``ask``, the peers answer at once with what they have seen then."""
         changes = self.map.own_changes(self.sent)
         if changes is None:
             return []

@@ -24,8 +24,6 @@ def register() -> None:
 
 
 class _WorkBeforeExit:
-    """The unfinished casts and unsaved changes for which a node waits at the program's exit."""
-
     def __init__(self, node: Node) -> None:
         self.node = node
         self.began = node.clock.now()
@@ -88,10 +86,7 @@ class _WorkBeforeExit:
         return losses
 
     def _is_lost(self, horde: str, child: KeyedChild) -> bool:
-        """Return whether to report the undelivered casts to a server as lost.
-
-        Casts that were sent after a successful wait are not reported.
-        """
+        """Casts that were sent after a successful wait are not reported."""
         has_finished = self.casts is not None and not self.casts
         return not (has_finished and self._may_arrive(horde, child))
 

@@ -14,8 +14,6 @@ from otpy.terms.texts import shown
 
 
 class NewChild(NamedTuple):
-    """A request of ``start_child``."""
-
     caller: From
     spec: bytes
     node: str | None

@@ -21,18 +21,13 @@ Answer = tuple[Key, str | None, str]  # the child, its chosen node or None, and 
 
 
 class Choosing:
-    """The calls of the ``distribution`` function for which one supervisor is waiting."""
-
     def __init__(self) -> None:
         # The children in each batch, by the monitor of the process that chooses their nodes.
         self.batches: dict[Ref, list[Key]] = {}
         self.keys: dict[Key, None] = {}
 
     def ask(self, function: Function, questions: list[Question]) -> None:
-        """Call ``function`` for each question, in a new process.
-
-        After ``CHOICE_TIMEOUT``, the supervisor gets ``("$kill", pid)`` and ends that process.
-        """
+        """Call ``function`` for each question, in a new process."""
         keys = [key for key, _, _ in questions]
         pid, ref = process.spawn_monitor(_choose, function, questions)
         self.batches[ref] = keys

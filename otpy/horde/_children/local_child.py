@@ -45,10 +45,7 @@ class ChildName(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class LocalChild:
-    """The record of a child on this node.
-
-    The runner and the child's processes write the record, and the supervisor reads it.
-    """
+    """The runner and the child's processes write the record, and the supervisor reads it."""
 
     key: Key
     spec: ChildSpec
@@ -202,7 +199,6 @@ class ChildLoop(Loop):
     __slots__ = ()
 
     def local_child(self) -> LocalChild:
-        """Return the ``LocalChild`` of this process."""
         raise NotImplementedError
 
     def handed_over(self, default: Any) -> Any:

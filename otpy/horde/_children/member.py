@@ -61,7 +61,6 @@ class Member:
 
     @property
     def is_leaving(self) -> bool:
-        """True once the supervisor has begun to stop."""
         return self.pid in self.children.leaving
 
     def members(self) -> list[Pid]:

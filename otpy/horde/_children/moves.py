@@ -324,10 +324,7 @@ class Moves:
 
 
 def _collect(suspended: deque[Move]) -> None:
-    """Call ``hand_off`` for each suspended child, and then ask the child to stop.
-
-    This runs in its own process, because ``hand_off`` may block or hang.
-    """
+    """This runs in a process of its own, because a child's ``hand_off`` may block or hang."""
     while True:
         try:
             move = suspended.popleft()

@@ -64,10 +64,7 @@ class Reports:
         self.count(key, text, logging.ERROR, dropped)
 
     def count(self, key: Key, text: str, level: int = logging.WARNING, dropped: int = 0) -> None:
-        """Count a child toward a log line.
-
-        ``text`` has one ``%s`` for the number of children and one for an example.
-        """
+        """``text`` has one ``%s`` for the number of children and one for an example."""
         number, example, earlier = self.lines.get((level, text)) or (0, self._name(key), 0)
         self.lines[level, text] = number + 1, example, earlier + dropped
 
@@ -98,10 +95,7 @@ class Reports:
         return child_text(self.children.spec(key, entry))
 
     def check(self, members: list[Pid], now: float, cause: Callable[[Key], str | None]) -> None:
-        """Report or clear the horde's problems. Called once per second.
-
-        ``cause`` returns why a child cannot be decoded, or None if it can.
-        """
+        """Called once a second. ``cause`` returns why a child cannot be decoded, or None."""
         self.flush()
         self._check_unread(cause)
         # A stopping supervisor skips these steps, because it logs its losses once, at its end.

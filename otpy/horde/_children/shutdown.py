@@ -32,10 +32,7 @@ class Shutdown:
         return bool(self.children.owned)
 
     def _is_known(self, to_leaving: bool) -> bool:
-        """Return whether any peer has received all of this supervisor's changes.
-
-        A peer that is itself stopping counts only if ``to_leaving`` is True.
-        """
+        """Return whether any peer has received all of this supervisor's changes."""
         exchange = self.exchange
         latest = exchange.map.seen(exchange.me)
         return any(

@@ -1,8 +1,7 @@
 """Starts, stops and moves the keys that a horde server has on its own node.
 
 A key is a child like those of ``start_child``, but it gets their costly parts only when it needs
-them. Until then it is one process, linked to the horde server. The costly parts are a *runner*,
-which is a helper process that restarts the child, and an *entry* in the replicated map.
+them. Until then it is one process, linked to the horde server.
 
 | part | when a key gets it |
 |---|---|

@@ -23,10 +23,7 @@ ANSWER_TIMEOUT = 5.0  # seconds in which a node must list its keys
 
 
 class Group(NamedTuple):
-    """The keys of one class on one node.
-
-    ``code`` holds the class in encoded form, because the asking node may not have that class.
-    """
+    """``code`` holds the keys' class in encoded form, because the asking node may lack it."""
 
     code: bytes
     type: str

@@ -3,9 +3,8 @@
 It exchanges the directory's messages with the other members, takes in the keys that move to its
 shards, and restarts the keys of lost nodes.
 
-A member can start keys only once it has the replicated map, which takes seconds to arrive in a
-large horde. So a new member claims no shards until it has caught up, and the others go on owning
-its shards until its first claim arrives. No key runs twice meanwhile, because the directory's rules
+A new member claims no shards until it has the replicated map, and the others go on owning its
+shards until its first claim arrives. No key runs twice meanwhile, because the directory's rules
 hold even while the members disagree about the owners.
 """
 

@@ -1,8 +1,4 @@
-"""Handles a row whose alarm or saved task is due, usually by starting the key's process.
-
-If the due tasks must wait because of a concurrency limit, the key stays stopped, and a ``Waking``
-holds the key's position in the queue.
-"""
+"""Handles a row whose alarm or saved task is due, usually by starting the key's process."""
 
 from collections import deque
 from collections.abc import Callable, Hashable

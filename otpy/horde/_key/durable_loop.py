@@ -7,8 +7,7 @@ three steps:
 2. ``_run_callback`` runs the user's code, and holds its reply back.
 3. ``_save_changes`` takes a snapshot, writes it, and releases the replies that waited for it.
 
-All of this is blocking code, also for an async class; ``loop.py`` explains how. The file follows a
-process from its start, through these steps, to its end.
+All of this is blocking code, also for an async class; ``loop.py`` explains how.
 
 Only a key in the table has an alarm and the parts ``tasks``, ``receipts``, ``watchers`` and
 ``task_replies``. Each part is created on first use, so other keys do not pay for it.

@@ -1,7 +1,6 @@
 """The keys of a horde's servers: their validation and encoding, and the messages about them.
 
-A *key* is the id of a server, such as ``"A-1"``. The server's *identity* is the pair
-``(class, key)`` encoded as bytes, which are the same on every node.
+A server's identity must be the same bytes on every node.
 """
 
 from contextlib import suppress

@@ -1,7 +1,4 @@
-"""Finds a server's process for a call, stop or deletion when this node does not know the pid.
-
-The caller first asks the horde's supervisors directly, and otherwise waits at the node's router.
-"""
+"""Finds a server's process for a call, stop or deletion when this node does not know the pid."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -94,10 +91,7 @@ class KeyRequest:
         self.targets.forget(self.key, self.child)
 
     def find(self, start: Start = True) -> Pid | None:
-        """Wait for the server's pid.
-
-        Return None if the server is not running, and ``start`` does not let it start.
-        """
+        """Return None if the server is not running, and ``start`` does not let it start."""
         is_repeated = self.attempts > 0
         self.attempts += 1
         if is_repeated:

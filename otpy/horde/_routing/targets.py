@@ -211,7 +211,6 @@ class Targets:
             self.known.pop((key[0], child), None)
 
     def learn(self, horde: str, servers: list[Pid]) -> None:
-        """Record which supervisors own the shards of a horde."""
         servers = sorted(servers)
         if servers and self.shards.get(horde, ((),))[0] != servers:
             self.shards[horde] = servers, owners_among({one: one.node for one in servers})

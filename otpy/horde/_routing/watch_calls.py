@@ -1,8 +1,7 @@
 """The messages between a caller of ``horde.watch`` and the durable server that it watches.
 
-Each step of ``horde.watch`` is one call, which the server answers once it has something new to
-show. Like the requests of ``repeats.py``, the call names a method that no class has. A server that
-is not saved in the horde's table therefore refuses the call.
+Like the requests of ``repeats.py``, a watcher's call names a method that no class has. A server
+that is not saved in the horde's table therefore refuses the call.
 """
 
 from typing import NamedTuple

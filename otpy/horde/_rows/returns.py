@@ -16,10 +16,6 @@ LOOPS = (ast.For, ast.While)
 
 
 def check_returns(function: Any) -> None:
-    """Refuse a function that may return None by accident, which would delete the row.
-
-    The check reads the source, because ``return None`` and a missing return have the same bytecode.
-    """
     try:
         code = _underlying(function).__code__
         source = inspect.getsource(code)

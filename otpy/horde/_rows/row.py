@@ -60,8 +60,7 @@ class Row:
     **In tests**, a simulation and Django's ``TestCase`` run the function, but write no row.
     ``TransactionTestCase`` and ``@pytest.mark.django_db(transaction=True)`` do get rows.
 
-    Raises ``BadArgument``. A request to the server raises it too if the horde has no ``store=``, or
-    ``StartError`` if the calling node does not run the horde.
+    Raises ``BadArgument``. Requests to the server fail if the horde has no ``store=``.
     """
 
     def __init__(

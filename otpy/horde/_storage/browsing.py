@@ -65,10 +65,7 @@ def prefixes(names: RowNames, table: Table, cls: type) -> list[str]:
 
 
 def first_rows(table: Table) -> list[Columns]:
-    """Return one row, without its state, for each class name that the horde has saved.
-
-    The cost is one index look-up for each class name.
-    """
+    """Return one row, without its state, for each class name that the horde has saved."""
     found: list[Columns] = []
     after = table._horde_id
     with table._request() as sql:

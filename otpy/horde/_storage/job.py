@@ -36,10 +36,7 @@ class Job:
         return self.result
 
     def finish(self, result: Any) -> None:
-        """Wake the waiting process with ``result``, unless the job has already finished.
-
-        Any thread may call this. To cancel the job, pass a ``StoreError``.
-        """
+        """Any thread may call this, and the first call wins. A ``StoreError`` cancels the job."""
         try:
             wake = self.wakes.pop()
         except IndexError:

@@ -3,11 +3,8 @@
 The jobs of each kind wait in a lane (``lanes.py``), until a worker runs them as one batch. All
 hordes with the same database share those workers (``workers.py``).
 
-While its horde runs no batch, a server with a thread borrows an idle worker's connection to check
-its row, which saves two thread switches. The server accepts only a prompt and successful answer,
-and otherwise leaves the check to the worker, so it never has to connect or report an error. A save
-always goes to a worker, which finishes it even if the server has been killed or has stopped
-waiting.
+A server may borrow an idle worker's connection to check its row. "Borrowing a connection" in
+docs/internals.md says when, and why.
 """
 
 from collections.abc import Callable

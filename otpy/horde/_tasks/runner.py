@@ -148,11 +148,7 @@ class TaskRunner:
         return outcome
 
     def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
-        """Record a run's outcomes, free its place, and notify its key.
-
-        A killed attempt whose thread is still running keeps counting against its function's
-        ``concurrency``.
-        """
+        """Record a run's outcomes, free its place, and notify its key."""
         orphans = {
             pid: (run.need.name, run.tasks[0].id) for pid in run.pids if pid in self.node.orphans
         }

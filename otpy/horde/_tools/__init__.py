@@ -10,5 +10,4 @@ files of this package share the following words:
 - A *prefix* is the beginning of a row's id, which the rows of one class share.
 - A *view* describes a row or a saved task as plain data.
 - A *cursor* says where the next page of a listing begins, and is None after the last page.
-- An *operator* is the person who uses the tools.
 """

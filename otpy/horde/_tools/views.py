@@ -214,7 +214,3 @@ def _is_secret(value: object, name: str) -> bool:
         return hasattr(type(value), "get_secret_value")  # for example, pydantic's ``SecretStr``
     text = f"{name!r}: {value!r}"
     return redacted(text) != text
-
-
-# The arguments of a saved task. Most secrets are recognized by their names, so each positional
-# argument gets the name of its parameter. If the deployed code lacks that name, it is hidden.

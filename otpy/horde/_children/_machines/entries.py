@@ -71,10 +71,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def is_new(self) -> bool:
-        """True until the child has started once.
-
-        A failure of the first start is reported to the caller of ``start_child``.
-        """
+        """True until the child has started once."""
         return not self.facts.ran
 
     @property

@@ -46,10 +46,7 @@ Keys = dict[Key, None]
 
 
 class EntryIndex:
-    """The entries as the supervisor ``me`` knows them.
-
-    Any thread may read the index, but only the supervisor's process writes it.
-    """
+    """Any thread may read the index, but only the supervisor's process writes it."""
 
     def __init__(self, replicated: ReplicatedMap, me: Pid) -> None:
         self.map = replicated
@@ -112,10 +109,7 @@ class EntryIndex:
     # The children's names in registries.
 
     def is_reserved(self, name: bytes, key: Key) -> bool:
-        """Return whether ``name`` is reserved for a child other than ``key``.
-
-        A name stays reserved while its child is moving or restarting.
-        """
+        """Return whether ``name`` is reserved for a child other than ``key``."""
         claimants = self.claims.get(name, ())
         mine = self.entry(key) if key in claimants else None
         for other in claimants:

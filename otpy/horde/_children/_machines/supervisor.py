@@ -346,10 +346,7 @@ class Children(EntryIndex):
         )
 
     def _pass_on(self, key: Key, entry: Entry, able: list[Pid], node: str | None = None) -> None:
-        """Assign a child to the best supervisor, or leave it without an owner if none can take it.
-
-        With a distribution function, only the supervisor on ``node`` is considered.
-        """
+        """With a distribution function, only the supervisor on ``node`` is considered."""
         candidates = self.candidates(entry, able)
         if self.distribution == "function":
             candidates = [one for one in candidates if one.node == node]
@@ -570,11 +567,9 @@ class Children(EntryIndex):
         may: May,
         effects: list[Effect],
     ) -> bool:
-        """Return whether it is certain that no other supervisor runs the child.
+        """Return whether it is certain that no other supervisor runs the child (rule 6 above).
 
-        If another supervisor also claims the child, assign the child to that supervisor. Otherwise
-        the answer is False until a majority has seen that this supervisor owns the child (rule 6
-        above).
+        If another supervisor also claims the child, assign the child to that supervisor.
         """
         if self.agreed is None or (entry.is_new and taken_from is None):
             return True

@@ -40,8 +40,6 @@ class Registered:
 
 @dataclass(slots=True)
 class Unregistered:
-    """A process is no longer registered under a key."""
-
     key: Key
     pid: Pid
 

@@ -49,10 +49,7 @@ def shard_of(identity: bytes) -> int:
 
 
 def owners_among(servers: Mapping[Pid, str]) -> list[Pid]:
-    """Return the owner of each shard, given each supervisor's node.
-
-    Without any supervisor, the list is empty.
-    """
+    """Return the owner of each shard, given each supervisor's node."""
     pids = sorted(servers)
     digests = [shake_128(servers[pid].encode()).digest(8 * SHARDS) for pid in pids]
     scores = [unpack(f">{SHARDS}Q", digest) for digest in digests]
@@ -118,10 +115,7 @@ class Other:
         self.keys = {}
 
     def is_stuck(self, now: float) -> bool:
-        """Return whether a reachable peer's messages have been waiting in ``inbox`` for too long.
-
-        A message waits there until this node's copy of the replicated map has caught up.
-        """
+        """Return whether a reachable peer's messages have waited in ``inbox`` for too long."""
         return bool(self.inbox) and self.meeting is not None and now - self.since > REPEAT_TIME
 
 
@@ -234,11 +228,7 @@ class Directory:
     # Processing the stored messages.
 
     def advance(self, now: float) -> None:
-        """Apply the peers' stored messages, and update the set of shards that are ``ready``.
-
-        A message is applied only when this node's replicated map has caught up with its sender's
-        map.
-        """
+        """Apply the peers' stored messages (rule 4 above), and update the shards in ``ready``."""
         was_frozen = now >= self.valid_until
         self.valid_until = now + self.longest_gap
         self.ready = self.wanted
@@ -270,10 +260,7 @@ class Directory:
         self.contested.update((key, None) for key in keys if key in listed)
 
     def messages(self, now: float) -> Sends:
-        """Return the messages to send now.
-
-        The caller must send the replicated map's changes first.
-        """
+        """The caller must send the replicated map's changes before these messages."""
         sends: Sends = []
         left, self.left = self.left, []
         for pid, other in self.others.items():

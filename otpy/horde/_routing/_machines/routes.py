@@ -52,11 +52,7 @@ START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)
 
 @dataclass(slots=True, eq=False)
 class Target:
-    """The monitored process of a server.
-
-    ``ended`` is True if the process is known to have exited, and stays False if only the connection
-    was lost.
-    """
+    """A server's monitored process. ``ended`` stays False if only the connection was lost."""
 
     pid: Pid
     number: int
@@ -76,8 +72,6 @@ class QueuedCast:
 
 @dataclass(slots=True)
 class Waiter:
-    """A caller that waits for the pid of a server."""
-
     caller: Any
     after: int  # casts up to this number must be acknowledged before the caller gets the pid
     start: Start
@@ -130,16 +124,12 @@ class Locate:
 
 @dataclass(slots=True)
 class Watch:
-    """Monitor the process to which a route leads."""
-
     route: Route
     target: Target
 
 
 @dataclass(slots=True)
 class Unwatch:
-    """Stop monitoring a process, because its route has been dropped."""
-
     target: Target
 
 
@@ -289,10 +279,7 @@ class Routes:
         return self._advance(route, now)
 
     def failed(self, route: Route, cause: str, failure: Any, now: float) -> Effects:
-        """Handle a failed start of the server.
-
-        The callers get ``failure``. If ``failure`` is None, they go on waiting.
-        """
+        """The callers get ``failure``, the error of a start. If it is None, they go on waiting."""
         self._answered(route, cause)
         self._pause(route, now)
         effects: Effects = []
