@@ -53,8 +53,6 @@ Word = str | os.PathLike[str]
 
 
 class CommandOptions(TypedDict, total=False):
-    """The options of ``(Command, {...})``."""
-
     args: Required[Sequence[Word]]
     env: Mapping[str, Word] | None
     cwd: Word | None
@@ -187,8 +185,6 @@ class Command(
 
 
 class Invocation(NamedTuple):
-    """The checked argument of a ``Command``."""
-
     args: list[str]
     env: dict[str, str]
     cwd: str | None
@@ -212,7 +208,6 @@ class Invocation(NamedTuple):
 
     @property
     def title(self) -> str:
-        """The command as one short line, without its secrets."""
         line = " ".join(sendable(line_of(self.args)).split())
         return line if len(line) <= MAX_TITLE else f"{line[:MAX_TITLE]}..."
 

@@ -211,8 +211,6 @@ def _fail(envelope: Envelope[Any]) -> None:
 
 
 class ActorRecord:
-    """A Pykka actor with its process, its inbox and its exit reason."""
-
     def __init__(self, proc: Process, actor: pykka.ThreadingActor) -> None:
         self.proc = proc
         self.actor = actor

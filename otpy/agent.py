@@ -92,8 +92,6 @@ class Agent(FunctionClass):
 
 
 class AgentServer(GenServer[Any]):
-    """The process behind an agent."""
-
     began: str | None = None
     _otpy_runs_user_code = True
 

@@ -107,8 +107,6 @@ def init(
 
 
 class DynamicOptions(TypedDict, total=False):
-    """The options in ``(DynamicSupervisor, {...})``."""
-
     name: str | type | Global | Via | None
     strategy: Literal["one_for_one"]
     max_restarts: int
@@ -164,8 +162,6 @@ def _options(arg: Any) -> dict[str, Any]:
 
 
 class Driver(SupervisorServer[Dynamic]):
-    """The process behind a dynamic supervisor."""
-
     title = "DynamicSupervisor"
     callback: type = DynamicSupervisor
 
@@ -236,7 +232,6 @@ class Driver(SupervisorServer[Dynamic]):
                 return super().handle_call(request, from_, state)
 
     def start_one(self, spec: Any, state: Dynamic) -> tuple[bool, Any]:
-        """Start a child; return ``(True, (pid or None, info))`` or ``(False, reason)``."""
         try:
             spec = _check_child(spec)  # any process may have sent it
         except BadChildSpec as bad:
@@ -317,7 +312,6 @@ def start_link(
 
 
 def _check_class(module: type[DynamicSupervisor], flags: Flags) -> None:
-    """Raise ``BadFlags`` unless this is a ``DynamicSupervisor`` class, with no flags beside it."""
     if not (isinstance(module, type) and issubclass(module, DynamicSupervisor)):
         raise BadFlags(
             ("not_a_dynamic_supervisor", module),
@@ -342,7 +336,6 @@ def child_spec(
 
 
 def _check_child(child: Any) -> ChildSpec:
-    """Return the checked specification of a child to start. Raises ``BadChildSpec``."""
     spec = checked(child)
     if spec.significant:
         raise BadChildSpec(

@@ -74,7 +74,6 @@ Labelled = tuple[Any, Any, RequestIds]
 
 @expects_exit
 def run(token: Ref, fn: Callable[..., Any], args: tuple[Any, ...]) -> NoReturn:
-    """The body of the process that the caller requested."""
     try:
         value: Any = fn(*args)
     except BaseException as error:  # noqa: BLE001 - the caller gets any exception
@@ -160,7 +159,6 @@ def _outcome(request: RequestId[Any], message: Down | SpawnReply) -> Outcome:
 
 
 def _value_of(result: Outcome, label: Any = None) -> Any:
-    """The value of an outcome. Raises ``RemoteError`` or ``RemoteTimeout`` if there is none."""
     how, value = result
     if how == "ok":
         return value

@@ -43,8 +43,6 @@ scope = "node"  # the scope of the names that ``Via`` finds through this module
 
 
 class PartitionOptions(TypedDict, total=False):
-    """The options in ``(PartitionSupervisor, {...})``."""
-
     child_spec: Required[Any]
     name: Required[Name]
     partitions: int | None

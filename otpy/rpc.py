@@ -52,8 +52,6 @@ NAME = "rex"  # as in OTP
 
 
 class Rex(InternalServer[None], green=False):
-    """The server that runs the functions."""
-
     title = "rex"
 
     @expects_exit

@@ -119,8 +119,6 @@ class Flags(DataClass, frozen=True):
 
 
 class FlagOptions(TypedDict, total=False):
-    """The flags of a supervisor as keywords. ``init`` has their defaults."""
-
     strategy: Strategy | None
     max_restarts: int
     max_seconds: Seconds
@@ -225,8 +223,6 @@ class Supervisor(SupervisorClass, kernel=True):
 
 
 class Driver(SupervisorServer[Restarts]):
-    """The process behind a supervisor."""
-
     title = "Supervisor"
     callback: type = Supervisor
     arg: Any = None
@@ -553,7 +549,6 @@ def start_link(
 
 
 def _check_class(module: type[Any], flags: FlagOptions) -> None:
-    """Raise ``BadFlags`` unless this is a ``Supervisor`` class, with no flags beside it."""
     if not issubclass(module, Supervisor):
         raise BadFlags(("not_a_supervisor", module), f"{shown(module)} is not a Supervisor class")
     defaults = init.__kwdefaults__ or {}

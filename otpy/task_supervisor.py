@@ -57,8 +57,6 @@ FULL_STREAM = (
 
 
 class TaskSupervisorOptions(TypedDict, total=False):
-    """The options in ``(TaskSupervisor, {...})``."""
-
     name: Name
     max_children: int | None
     max_restarts: int

@@ -87,8 +87,6 @@ class _Present:
 
 
 class _Request(_Present):
-    """The context of a span for one request."""
-
     __slots__ = ("_request", "_span")
 
     def __init__(self, me: Process, span: Span, request: Any) -> None:
@@ -124,8 +122,6 @@ class _Carried:
 
 
 class _OpenTelemetry:
-    """The tracer for OpenTelemetry: see ``otpy/_runtime/traces.py``."""
-
     def __init__(self) -> None:
         self._tracer = otel.get_tracer("otpy", otpy.__version__)
 
@@ -307,7 +303,6 @@ def _failed(span: Span | None, error: BaseException) -> None:
 
 
 def _error_type(error: BaseException) -> str:
-    """Return the class of the exception behind an error, or the word of an exit reason."""
     if isinstance(error, CallTimeout) or not isinstance(error, (CallExit, ProcessExit, LastWork)):
         return error_name(error)
     reason: Any = error.reason

@@ -47,14 +47,10 @@ ITEM, AWAIT = "[]", "<await>"  # steps of a ``Path``
 
 
 class Constant(NamedTuple):
-    """The origin of a constant of the function."""
-
     value: Any
 
 
 class Called(NamedTuple):
-    """The step of a ``Path`` that calls a value."""
-
     positional: int | None  # the number of such arguments; None with ``*args`` or ``**kwargs``
     keywords: tuple[str, ...] = ()
 
@@ -310,7 +306,6 @@ def constants_of(function: FunctionType) -> dict[str, Any]:
 
 
 def codes_in(code: CodeType) -> Iterator[CodeType]:
-    """Yield a function's code, and that of its inner functions and generators."""
     yield code
     for constant in code.co_consts:
         if isinstance(constant, CodeType):

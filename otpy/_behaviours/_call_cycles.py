@@ -43,8 +43,6 @@ class Snapshot(NamedTuple):
 
 
 class Snapshots:
-    """The latest snapshots of a node."""
-
     def __init__(self) -> None:
         self.latest = deque[Snapshot](maxlen=KEPT_SNAPSHOTS)
         self.paused_until = 0.0

@@ -39,14 +39,10 @@ class CommonOptions(ChildOptions, total=False):
 
 
 class ProcessOptions(CommonOptions, total=False):
-    """The class options that agents and tasks have, too."""
-
     green: bool
 
 
 class ClassOptions(ProcessOptions, total=False):
-    """The class options that all behaviours have."""
-
     interrupt: Interrupt
     stall_limit: Seconds | None
     terminate_on_shutdown: bool
@@ -237,8 +233,6 @@ class FunctionClass(ChildClass):
 
 
 class CallbackModule(ChildClass):
-    """A class with the callbacks of a behaviour: a callback module in Erlang."""
-
     _otpy_kind: ClassVar[str] = "thread"
     _otpy_is_async: ClassVar[bool] = False
     _otpy_isolation: ClassVar[Isolation | None] = None  # only a plain GenServer can have it
@@ -347,7 +341,6 @@ class CallbackModule(ChildClass):
         return not str(getattr(handler, "__module__", "")).startswith("otpy.")
 
     def _otpy_callback_class(self) -> type:
-        """Return the class whose ``init`` is the initial call in reports."""
         return type(self)
 
     def _otpy_initial_call(self) -> str:

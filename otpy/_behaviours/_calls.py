@@ -40,7 +40,6 @@ class Expiry:
     def error(
         self, me: Process, tag: int, server: Any, request: Any, timeout: float | None
     ) -> CallTimeout:
-        """Emit ``call_timed_out``; return the error for the caller."""
         note_timeout(me, self._dest, server, request, timeout)
         error = CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
         error._hint = self._cycle or timeout_hint(me, self._dest, tag)

@@ -23,7 +23,6 @@ class Ended:
         self._notified = False
 
     def note(self, pid: Pid) -> list[Signal]:
-        """Note that a process has ended; return the signal that wakes the server."""
         self.pids.append(pid)
         if self._notified:
             return []

@@ -94,7 +94,6 @@ class InternalServer[S](GenServer[S], NotesStop, kernel=True):
 
 
 def own_server(proc: Process | None) -> InternalServer[Any] | None:
-    """Return the callback object of a process if it is one of otpy's own servers."""
     module: Any = behaviour_of(proc).module
     return module if issubclass(type_of(module), InternalServer) else None
 

@@ -351,7 +351,6 @@ class BehaviourLoop:
         self.run(module)
 
     def run(self, module: CallbackModule) -> None:
-        """Use the callbacks of ``module`` from now on."""
         self.module: Any = module  # only the subclass knows its callbacks
 
     # Each behaviour implements these.
@@ -622,7 +621,6 @@ class BehaviourLoop:
         raise ProcessExit(reason)
 
     def answer_starter(self, ok: bool, value: Any) -> None:
-        """Answer the process that waits for the start, if it has no answer yet."""
         if self.as_child is not None and self.as_child.is_starting:
             self.note_started(self.as_child)
         starter, self.starter = self.starter, None

@@ -90,7 +90,6 @@ def unmarked(request: Any) -> Any:
 
 
 def request_name(request: object) -> str:
-    """Return what events call a request: its method, or else its class."""
     if type(request) is MethodCall:
         return f"{request.owner}.{request.name}"
     return class_name(type(request))
@@ -369,7 +368,6 @@ def methods_of(cls: type) -> Methods:
 
 
 def refusal(why: str) -> Reply[Any]:
-    """Return the result that fails a call for which the server has no method."""
     return Reply(Failure(Unhandled(("unknown_request", why), final=True)))
 
 

@@ -11,8 +11,6 @@ from otpy.terms.values import is_list, is_tuple
 
 
 class PublishedFunctions:
-    """The published functions of one node, by module and name."""
-
     def __init__(self) -> None:
         self.by_name: dict[tuple[Any, Any], Callable[..., Any]] = {}
 

@@ -178,7 +178,6 @@ class PendingResponse:
         return take_answer(me, self.entries, self.kinds, reqids.cursor)
 
     def of(self, message: Any) -> tuple[RequestId[Any], Any]:
-        """Return the request that a message answers, and its label."""
         request, label = self.entries[message.ref]
         if self.reqids is not None and self.delete:
             del self.reqids.by_ref[message.ref]
@@ -220,7 +219,6 @@ def deadline_of(me: Process, timeout: Within) -> float | None:
 
 
 def await_answer(me: Process, asked: PendingResponse, deadline: float | None) -> Any:
-    """Wait for an answer and return it; return None if the deadline passes before."""
     with Awaiting(me, asked.entries):
         return wait_for(me, partial(asked.find, me), deadline)
 

@@ -58,8 +58,6 @@ ADAPTERS: list[Callable[["Loop", Any], None]] = []
 
 
 class Loop(BehaviourLoop):
-    """The loop of one GenServer."""
-
     __slots__ = ("continuations", "fitted", "handle_call", "handle_cast", "state", "ticker")
 
     # These take the place of ``handle_call`` and ``handle_cast`` for a decorated method's request.

@@ -27,8 +27,6 @@ TICKING_CHILD: Final[dict[str, Any]] = {"backoff": True, "shutdown": "infinity"}
 
 
 class Tick(NamedTuple):
-    """A tick that has begun."""
-
     interval: float
     returned: int  # the number of ticks that the process completed before this tick
 

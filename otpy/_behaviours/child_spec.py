@@ -58,8 +58,6 @@ class Takes[A](Protocol):
 
 
 class ChildOptions(TypedDict, total=False):
-    """The class options that set fields of the class's ``ChildSpec``."""
-
     restart: Restart
     shutdown: Seconds | Literal["brutal_kill", "infinity"] | None
     significant: bool
@@ -68,8 +66,6 @@ class ChildOptions(TypedDict, total=False):
 
 
 class ChildFields(ChildOptions, total=False):
-    """The fields of a ``ChildSpec``, any of which ``child_spec`` may replace."""
-
     start: tuple[Callable[..., Any], tuple[Any, ...]]
     type: Literal["worker", "supervisor"]
     modules: Modules | None
@@ -181,7 +177,6 @@ class ElectedSpec(ChildSpec, frozen=True):
 
     @property
     def plain(self) -> ChildSpec:
-        """The specification without the election."""
         return ChildSpec(*astuple(self)[:-1])
 
     @property
@@ -298,7 +293,6 @@ def keyed(spec: Any) -> ChildSpec:
 
 
 def of_class(cls: Any, arg: Any, **defaults: Any) -> ChildSpec:
-    """Return the specification of a class as a child; class options override ``defaults``."""
     base: dict[str, Any] = {"id": cls, "start": (cls.start_link, (arg,))}
     return ChildSpec(**{**base, **defaults, **cls._otpy_child_options})
 

@@ -83,8 +83,6 @@ def _wait(min_nodes: int, timeout: float, joins: bool) -> list[str]:
 
 
 class ClusterReadyOptions(TypedDict, total=False):
-    """The options in ``(ClusterReady, {...})``."""
-
     min_nodes: Required[int]
     timeout: Required[Seconds]
 

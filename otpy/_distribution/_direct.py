@@ -199,7 +199,6 @@ class Readers:
             self.wire.events.register(sock.fileno(), READABLE)
 
     def read(self, events: Iterable[tuple[int, int]]) -> bool:
-        """Deliver frames for about ``READ_TURN_TIME``. Return True if all have been delivered."""
         wire, ready, buffer = self.wire, self.ready, self.buffer
         for fd, _ in events:
             if fd in self.switched:

@@ -34,7 +34,6 @@ class Exits:
         self.kernel = mesh.wire.exit_watch
 
     def on_hello(self, hello: handshake.Hello) -> None:
-        """Watch the OS process of a peer, if it is on this host."""
         if not (self.mesh.hidden or hello.hidden):
             self.kernel.watch(hello.name, hello.os_process, partial(self.announce, hello.creation))
 

@@ -33,8 +33,6 @@ LOOKUP_TIMEOUT = 1.0  # seconds that a stopping node waits for a call that is ru
 
 
 class PolledStrategy:
-    """A strategy, its last result, and whether its failure has been logged."""
-
     def __init__(self, strategy: str, finder: Strategy) -> None:
         self.strategy = strategy
         self.finder = finder

@@ -37,7 +37,6 @@ def pieces(number: int, buffers: Sequence[bytes | memoryview]) -> Iterator[bytes
 
 
 def count(buffers: Sequence[bytes | memoryview]) -> int:
-    """The number of frames that ``pieces`` yields."""
     return sum(-(-len(buffer) // PIECE_BYTES) for buffer in buffers)
 
 

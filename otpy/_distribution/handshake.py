@@ -75,16 +75,12 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Refusal(msgspec.Struct, frozen=True):
-    """The reason for refusing a node, which is sent to that node."""
-
     name: str
     why: str
     misdirected: Hello | None = None  # the hello, if it is valid but addressed to another node
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to a hello."""
-
     rid: bytes
     started: int
     bits: int
@@ -170,7 +166,6 @@ class Malformed(Exception):
 
 
 def frame(kind: bytes, content: object) -> bytes:
-    """Return a control frame. ``kind`` is its letter in the table above."""
     return kind + msgspec.msgpack.encode(content)
 
 

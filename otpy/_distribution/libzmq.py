@@ -69,6 +69,5 @@ class Receiver:
         return ctypes.string_at(lib.zmq_msg_data(message), size)
 
     def close(self) -> None:
-        """Free the latest frame."""
         self._lib.zmq_msg_close(self._message)
         self._lib.zmq_msg_init(self._message)

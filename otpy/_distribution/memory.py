@@ -44,8 +44,6 @@ class Cut(msgspec.Struct, frozen=True, eq=False):
 
 
 class Network:
-    """The network between nodes, and their directory."""
-
     def __init__(
         self, clock: Clock | None = None, delay: Callable[[], float] = lambda: 0.0
     ) -> None:
@@ -200,8 +198,6 @@ class Network:
 
 
 class NetworkFinding:
-    """The discovery of one node: it finds the nodes in the network's directory."""
-
     def __init__(self, network: Network) -> None:
         self.entries = network.entries
         self.me: Entry | None = None

@@ -98,7 +98,6 @@ class Mesh:
 
     @property
     def address(self) -> str:
-        """The address that this node tells its peers."""
         place = tcp(self.announced, self.port)
         return place if self.listing is None else f"{place}#{self.listing.key}"
 
@@ -114,7 +113,6 @@ class Mesh:
         return connection is not None and word in connection.understood
 
     def is_otpy(self, node: str) -> bool:
-        """Return whether a node is connected, and is not an Erlang node."""
         return node in self.connected
 
     def reach(self, node: str, done: Callable[[bool], None], asked: bool = False) -> None:
@@ -317,7 +315,6 @@ class Mesh:
                 self.forget(one.name)
 
     def _found(self, entries: list[Entry]) -> None:
-        """Connect to the nodes that the discovery found at this tick and that are not connected."""
         if self.hidden:
             return
         for entry in self.dialing.wanted(entries, self.connected, self.node.clock.now()):

@@ -212,7 +212,6 @@ class Outbox:
             self._sent(_size(item))
 
     def _piece(self, lane: LargeMessage[Item]) -> tuple[Large | None, bytes]:
-        """Return the message if this is its last piece, and the piece."""
         large = lane.item
         assert isinstance(large, Large)
         data = next(large.pieces)

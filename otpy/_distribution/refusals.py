@@ -59,7 +59,6 @@ class Refusals:
             self._later(self._pause, self._flush)
 
     def let_in(self, host: str) -> None:
-        """Forget the refusals of a host that has the cookie."""
         for hosts in self._waiting.values():
             hosts.pop(host, None)
             hosts.pop(UNKNOWN, None)
@@ -75,7 +74,6 @@ class Refusals:
             self._log_waiting()
 
     def _log_waiting(self) -> bool:
-        """Log the waiting refusals. Return whether there were any."""
         waiting, self._waiting = self._waiting, {}
         refused = {why: hosts for why, hosts in waiting.items() if hosts}
         for why, hosts in refused.items():

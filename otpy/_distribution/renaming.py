@@ -99,8 +99,6 @@ class Renamer:
 
 
 class RenamedRouting(Routing):
-    """The routing of a renamed node: every message is encoded as a signal of its own."""
-
     def send_now(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
         self.stream(sender, dest, False, data)
 

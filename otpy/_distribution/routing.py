@@ -36,8 +36,6 @@ Early = tuple[str, Signal, list[Buffer]]  # node, signal and its bytes, sent wit
 
 
 class Routing:
-    """The connected links of a node. Signals are queued in their outboxes."""
-
     barred_start: int | None = None  # a start time that no peer may have: see ``renaming.py``
 
     def __init__(self, mesh: "Mesh") -> None:

@@ -201,7 +201,6 @@ def joining[Options: "MeshOptions"](
 
 
 def open_mesh(node: Node, options: MeshOptions) -> Mesh:
-    """Start the mesh of a node, as ``start_mesh``, with checked options."""
     if node.router is not None:
         raise NodeError(f"{node.name} has a mesh already")
     host = options.host or ""

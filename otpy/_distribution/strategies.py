@@ -110,7 +110,6 @@ class LocalDirectory(DataClass, frozen=True):
             checked_path("directory", self.path)
 
     def open(self, here: Here) -> "OpenDirectory":
-        """Enter a node."""
         return OpenDirectory(self.path, here.entry)
 
 

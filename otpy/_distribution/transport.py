@@ -54,8 +54,6 @@ class Link(Protocol):
 
 
 class Handler(Protocol):
-    """The receiver of frames and events: the mesh."""
-
     def on_inbound(self, rid: bytes, data: bytes) -> None:
         """Handle a frame on a connection that another node opened."""
 
@@ -94,8 +92,6 @@ class ExitWatch(Protocol):
 
 
 class Transport(Protocol):
-    """The connections of one node."""
-
     @property
     def exit_watch(self) -> ExitWatch:
         """The object that notices when the OS process of a peer exits."""

@@ -132,7 +132,6 @@ class DialSettings(msgspec.Struct):
 
 
 def _is_name(address: str) -> bool:
-    """Return whether the host of ``tcp://host:port`` is a name, which has to be resolved."""
     return parsed_address(address.removeprefix("tcp://").rpartition(":")[0].strip("[]")) is None
 
 
@@ -465,8 +464,6 @@ class ZeroLink:
 
 
 class Wire:
-    """The sockets of one node."""
-
     def __init__(
         self,
         node: Node,
@@ -554,7 +551,6 @@ class Wire:
         self.events.unregister(fd)
 
     def _socket(self, kind: int) -> Any:
-        """A socket that lives as long as the wire."""
         made = self.context.socket(kind)
         self._own.append(made)
         return made
@@ -732,7 +728,6 @@ class Wire:
         return bool(self.dirty and any(link.ready for link in list(self.dirty)))
 
     def poll(self, seconds: float) -> list[tuple[int, int]]:
-        """Wait for events of the sockets, for an alarm or for ``wake``."""
         if not 0.0 <= seconds < 1.0:
             seconds = 1.0
         if self.alarms:
@@ -797,7 +792,6 @@ class Wire:
                 return False
 
     def read_link(self, link: ZeroLink) -> None:
-        """Deliver the frames that the peer sent back on a link."""
         while link.open:
             data = link.receive()
             if data is None:

@@ -31,8 +31,6 @@ class NoNode(Exception):
 
 
 class Result(NamedTuple):
-    """What a command has done to a task."""
-
     task: Item
     outcome: str  # "done", "gone", "refused" or "unconfirmed"
     reason: str = ""
@@ -40,8 +38,6 @@ class Result(NamedTuple):
 
 @dataclass
 class Sample:
-    """The tasks that a bounded read has found."""
-
     tasks: dict[str, Item] = field(default_factory=dict[str, Item])  # by id
     # The keys whose tasks cannot be read, by row id.
     unreadable: dict[str, Item] = field(default_factory=dict[str, Item])
@@ -144,7 +140,6 @@ class HordeTasks:
             yield from tasks_of(key)
 
     def of_function(self, function: str, state: str) -> list[Item]:
-        """Return all failed tasks of a function, or all that are stuck."""
         tasks = (task for task in self.tasks(troubled=True) if is_of(task, function))
         return [*{task["id"]: task for task in tasks if task["state"] == state}.values()]
 

@@ -26,7 +26,6 @@ ANSWER_TIMEOUT = 3.0  # seconds in which a behaviour must end gracefully
 
 
 def stop(node: Node, pid: str, kill: bool = False, asker: str = "unknown") -> dict[str, Any]:
-    """Stop the process with the text ``pid`` gracefully, or kill it."""
     found = [proc for proc in find(node, pid) if pid_text(proc.pid) == pid]
     if not found:
         return {"failed": "it has ended"}
@@ -49,7 +48,6 @@ def stop(node: Node, pid: str, kill: bool = False, asker: str = "unknown") -> di
 
 
 def log_level(node: Node, level: str, asker: str = "unknown") -> dict[str, Any]:
-    """Set the level from which the program of the node logs: one of ``LEVELS``."""
     if level not in LEVELS:
         return {"failed": f"expected one of {', '.join(LEVELS)}"}
     LOG.warning("%s: %s sets the log level to %s", node.name, asker, level)

@@ -159,7 +159,6 @@ def _events(node: Node, pid: str) -> list[dict[str, Any]]:
 
 
 def _supervisor_of(node: Node, proc: Process) -> Process | None:
-    """Return the supervisor that has started a process and is linked to it."""
     parent: Any = next(iter(proc.ancestors), None)
     pid = parent if isinstance(parent, Pid) else node.names.table.get(parent)
     other = node.procs.get(pid) if pid is not None and pid in (proc.links or ()) else None

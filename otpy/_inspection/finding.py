@@ -60,7 +60,6 @@ def find(node: Node, text: str) -> list[Process]:
 
 
 def _named(node: Node, text: str) -> Process | None:
-    """Return the process of this node with a local or global name."""
     pid = node.names.table.get(text)
     service = node.name_services.get("global")
     if pid is None and service is not None:

@@ -162,7 +162,6 @@ def hangs(answers: Iterable[Answer], silent: Collection[str]) -> bool:
 
 
 def unled(answers: Iterable[Answer]) -> list[str]:
-    """Return the elections without a leader, from the answers to "node"."""
     rows = list(answers)
     if hangs(rows, [one["node"] for one in rows if one["error"]]):
         return []
@@ -200,7 +199,6 @@ def lost(answers: Iterable[Answer]) -> dict[str, dict[str, Any]]:
 
 
 def unconnected_pairs(answers: Iterable[Answer]) -> list[tuple[str, str]]:
-    """Return the pairs of nodes that do not see each other, from the answers to "node"."""
     sees = {one["node"]: one["sees"] for one in answers if one.get("sees") is not None}
     return [
         (one, other)

@@ -185,7 +185,6 @@ def _problems(node: Node) -> Iterator[dict[str, Any]]:
 
 
 def _queues(node: Node, long: list[Process]) -> Iterator[dict[str, Any]]:
-    """Yield the processes whose queues are very long, or grow."""
     before, seconds = node.vitals.noticed, node.clock.now() - node.vitals.checked_at
     for proc in sorted(long, key=lambda one: -queue_length(one))[:MAX_WARNINGS]:
         count = queue_length(proc)

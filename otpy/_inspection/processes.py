@@ -92,7 +92,6 @@ def _keys(node: Node, interval: Interval | None, kind_of: KindOf) -> dict[str, K
 
 
 def _filter(node: Node, text: str, kind_of: KindOf) -> Callable[[Process], bool]:
-    """Return whether a process has the text in its name or class, or as its pid."""
     text = text.lower()
     number = int(text) if text.isdecimal() else number_of(node, text)
     known: dict[int, bool] = {}

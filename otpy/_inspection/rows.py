@@ -67,7 +67,6 @@ def described(proc: Process) -> str:
 
 
 def is_idle(proc: Process) -> bool:
-    """Return whether a behaviour waits for its next message."""
     return (
         proc.server is not None
         and proc.waiting == ANY
@@ -76,7 +75,6 @@ def is_idle(proc: Process) -> bool:
 
 
 def message_text(message: Any) -> str:
-    """Return the class of a message, or the beginning of a plain one."""
     if isinstance(message, (Call, Cast)):
         message = message.request
     if isinstance(message, Sealed):

@@ -33,16 +33,12 @@ DONE = "done"
 
 @dataclass(slots=True)
 class Event:
-    """An item of the trace, or its end."""
-
     item: dict[str, Any]
     end: str | None = None
 
 
 @dataclass(slots=True)
 class Watch:
-    """The state of a debug function."""
-
     node: Node
     tracer: Pid
     most: int

@@ -91,7 +91,6 @@ class TableListing:
         self.roster = Roster(self._me, [], self._proof, 0.0)
 
     def get(self, name: str) -> Entry | None:
-        """Return the row of a node, unless it is stale."""
         row = self.roster.peers.get(name)
         return row if row is not None and row.is_fresh else None
 

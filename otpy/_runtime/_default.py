@@ -108,7 +108,6 @@ def check_node(what: str, node: object) -> None:
 
 
 def default_or_none() -> Node | None:
-    """Return the default node, or None; unlike ``default_node`` it starts none."""
     return _node
 
 

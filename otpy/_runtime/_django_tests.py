@@ -24,7 +24,6 @@ def present_settings() -> Any:
 
 
 def overridden_names(settings: Any) -> Iterator[str]:
-    """Yield the name of each of the ``present_settings`` that ``override_settings`` has set."""
     holder = settings
     # The innermost holder has what the settings module or ``settings.configure`` has set.
     while hasattr(getattr(holder, "default_settings", None), "SETTINGS_MODULE"):

@@ -38,8 +38,6 @@ def is_frozen_time(node: "Node", loop_time: float) -> bool:
 
 
 class _NodeTimer:
-    """A timer of the node, which hands its callback to the event loop."""
-
     def __init__(self, node: "Node", seconds: float, fire: Callable[[], None]) -> None:
         self._timers = node.timers
         self._ref = node.new_ref()

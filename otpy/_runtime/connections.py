@@ -237,7 +237,6 @@ class Connections:
         return name in self.peers and name not in self.hidden
 
     def is_otpy(self, name: str) -> bool:
-        """Return whether a node is connected, and is not an Erlang node."""
         return (router := self.node.router) is not None and router.is_otpy(name)
 
     # Sessions that begin and end.
@@ -358,7 +357,6 @@ class Connections:
                 self._wait(me, held)
 
     def is_busy(self, me: Process, peer: str) -> bool:
-        """Return whether ``wait_until_writable`` would wait."""
         held = peer in self.busy or (peer, me.pid) in self.busy
         return held and self._must_wait(me)
 

@@ -46,8 +46,6 @@ class Traffic(msgspec.Struct, eq=False):
 
 
 class Counts:
-    """Counters of a node, since its start."""
-
     def __init__(self) -> None:
         self._lock = RLock()  # a destructor may end a process, too
         self.handled: dict[Any, int] = {}  # messages, by the class of processes that have ended

@@ -283,7 +283,6 @@ class Delivery:
         return None if proc is None else proc.limit
 
     def is_limited(self, dest: Pid | At) -> bool:
-        """Return whether the mailbox at ``dest`` has a limit, or may turn out to have one."""
         return self.limited and (
             self.remote_limits.may_be_limited(dest) or self.limit_at(dest) is not None
         )

@@ -124,7 +124,6 @@ class EventHistory:
                 self._waiting.remove(news)
 
     def since(self, number: int = 0, event: str | None = None) -> list[KeptEvent]:
-        """Return the events after the one with that number, the oldest first."""
         with self._lock:
             wanted = (
                 self._by_name.values() if event is None else [self._by_name.get(event, deque())]

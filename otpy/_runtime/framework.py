@@ -70,7 +70,6 @@ JOINED = Joined()
 
 
 def has_django_settings() -> bool:
-    """Return whether Django has a settings module, or ``settings.configure`` has been called."""
     settings = getattr(sys.modules.get("django.conf"), "settings", None)
     return "DJANGO_SETTINGS_MODULE" in os.environ or getattr(settings, "configured", False)
 

@@ -76,7 +76,6 @@ def limit_options(
 
 
 def limit_of(proc: Process) -> "Limit":
-    """Return the limit of a process, and give it one without a bound if it has none."""
     with proc.owned:
         if proc.limit is None:
             proc.node.delivery.limited = True
@@ -149,7 +148,6 @@ class Limit:
 
     @property
     def is_full(self) -> bool:
-        """True if a message would have to wait now, or be refused."""
         return self.overflow in ("wait", "refuse") and self.used >= self.size
 
     @property
@@ -250,7 +248,6 @@ class Limit:
         return self._has_place(key)
 
     def _has_place(self, key: Any) -> bool:
-        """Stop waiting; return whether the waiter was given a place."""
         with self.lock:
             return self.waiters.pop(key, None) is None
 

@@ -126,8 +126,6 @@ def is_enabled(logger: logging.Logger, level: int) -> bool:
 
 
 class Logger:
-    """A logger of otpy; its methods are those of ``logging.Logger``."""
-
     __slots__ = ("_logger",)
 
     def __init__(self, name: str) -> None:
@@ -137,7 +135,6 @@ class Logger:
             logger.__class__ = _outliving_configs(base)
 
     def isEnabledFor(self, level: int) -> bool:
-        """Return whether records of that level are logged, or have a reader."""
         logger = self._logger
         try:
             HOOKS.restore()

@@ -102,7 +102,6 @@ def _read(items: deque[Any], most: int | None, order: Callable[[Any], Any] = ite
 
 
 def commonest(proc: Process, *arriving: Any) -> str | None:
-    """Describe the commonest kind of message in a sample of a mailbox; None if that is empty."""
     sample = [*queued(proc, SAMPLED_MESSAGES), *arriving]
     with proc.owned:
         sample += _read(proc.mailbox or proc.held or deque(), SAMPLED_MESSAGES, reversed)

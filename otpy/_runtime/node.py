@@ -186,7 +186,6 @@ class Node:
         self.state = "new"
 
     def replace_watchdog(self, green_limit: float | None) -> None:
-        """Give a running node a watchdog with another limit; with None it has none."""
         if self.watchdog is not None:
             self.watchdog.stop(LONGEST_WAIT)
             self.watchdog = None
@@ -343,7 +342,6 @@ class Node:
         self.stop()
 
     def check(self) -> None:
-        """Raise ``NodeStopped`` or ``NodeForked`` if the node cannot be used."""
         if self.is_forked_child:
             raise forked_from(self.name)
         if self.state == "new":
@@ -460,7 +458,6 @@ class Node:
             self.orphans.add(proc)
 
     def cluster_names(self, pid: Pid) -> list[Any]:
-        """Return the names that a process of this node holds in the cluster."""
         return [name for find in self.names_of for name in find(pid)]
 
     # Running code on the node.

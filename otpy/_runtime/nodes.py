@@ -28,14 +28,12 @@ Which = Literal["visible", "hidden", "connected", "this", "known"]
 
 
 def checked(what: str, name: object) -> str:
-    """Return ``name`` if it is a valid node name; raises ``BadArgument``."""
     if not is_node_name(name):
         raise BadArgument(f"{what}({shown(name):.80}): expected a node's name, {NODE_EXPECTED}")
     return name
 
 
 def router_of(node: Node, what: str) -> Router:
-    """Return the node's router; raises ``NotDistributed``."""
     if (router := node.router) is None:
         raise NotDistributed(
             f"{what}: {node.name} has no mesh; call node.start or start_mesh first"

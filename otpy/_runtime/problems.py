@@ -41,7 +41,6 @@ NUMBER = re.compile(r"0x[0-9a-fA-F]+|\d+(\.\d+)?")
 
 
 def duration_text(seconds: float) -> str:
-    """Return a duration in the largest unit of which it has two."""
     for unit, length in (("days", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"
@@ -119,7 +118,6 @@ class Problem:
 
     @property
     def is_open(self) -> bool:
-        """True from ``report`` until the problem ends."""
         return self.key in self.node.problems.open
 
     @property
@@ -136,7 +134,6 @@ class Problems:
         self.open: dict[tuple[str, str], _Open] = {}
 
     def current(self) -> list[dict[str, Any]]:
-        """Return the problems as plain data, the oldest first."""
         now = self._node.clock.now()
         return [
             _data(one, now)

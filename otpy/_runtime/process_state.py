@@ -89,14 +89,10 @@ class Cast(msgspec.Struct):
 
 
 class TracedCall(Call):
-    """A call that belongs to a trace."""
-
     trace: Trace
 
 
 class TracedCast(Cast):
-    """A cast that belongs to a trace."""
-
     trace: Trace
 
 
@@ -352,8 +348,6 @@ class TaskAlias(Alias):
 
 
 class Monitor(msgspec.Struct, eq=False):
-    """A monitor that this process holds: the target, and the tag of the ``Down`` message."""
-
     target: Pid | At
     tag: Any
 

@@ -62,7 +62,6 @@ class Report(dict[str, Any]):
 
 
 def _field(value: Any) -> Any:
-    """Return a value of a report as a scalar that JSON has, or else as text."""
     kind = type_of(value)
     if kind is str:
         return text_of(redacted_value(value[: MAX_TEXT + LONGEST_SECRET]), MAX_TEXT)
@@ -132,7 +131,6 @@ def function_name(fn: Any) -> str:
 
 
 def without_arguments(fn: Any) -> Any:
-    """Return the function of a ``partial``, and anything else as it is."""
     while issubclass(type(fn), partial):
         fn = fn.func
     return fn
@@ -160,7 +158,6 @@ def code_name(fn: Any) -> str:
 
 
 def arguments(args: Any) -> str:
-    """Return the arguments of a call as a report prints them."""
     return ", ".join(shown(arg) for arg in args)
 
 
@@ -204,7 +201,6 @@ def stands_for_another(kind: Any) -> bool:
 
 
 def called(proc: Process) -> str:
-    """Return the text for a process in reports: its name or, without one, its pid."""
     return shown(name_of(proc) or proc.pid)
 
 
@@ -231,7 +227,6 @@ def first_function(proc: Process) -> str | None:
 
 
 def shown_process(proc: Process) -> str:
-    """Return the name or pid of a process, and what it runs."""
     name = name_of(proc)
     return f"{shown(name) if name is not None else repr(proc.pid)} ({code_of(proc)})"
 
@@ -269,7 +264,6 @@ def exception_line(reason: Any, error: BaseException | None = None) -> str | Non
 
 
 def headline(text: str) -> str:
-    """Return the beginning of a text, as one short line."""
     line = text.strip().partition("\n")[0]
     return line if len(line) <= MAX_HEADLINE else f"{line[:MAX_HEADLINE]}..."
 
@@ -380,7 +374,6 @@ def note_crash(
     callback: str | None,
     message: Any = None,
 ) -> None:
-    """Count a process that ends with an error, and emit ``process_crashed``."""
     proc.node.counts.add("crashes")
     if error is None:
         cause: Any = reason.type if type(reason) is Crash else "exit"
@@ -434,7 +427,6 @@ def _label(code: Any) -> str:
 
 
 def reason_of(error: BaseException) -> Any:
-    """Return the exit reason for an exception that has left a body."""
     if isinstance(error, ProcessExit):
         return error.reason
     if isinstance(error, CallExit):

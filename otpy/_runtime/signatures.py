@@ -18,5 +18,4 @@ def signature(function: Callable[..., Any], follow_wrapped: bool = True) -> insp
 
 
 def annotations(function: Callable[..., Any]) -> dict[str, Any]:
-    """Return the annotations of a function; an unknown name is a ``ForwardRef``."""
     return get_annotations(function, format=Format.FORWARDREF)

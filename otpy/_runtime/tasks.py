@@ -501,7 +501,6 @@ class TaskProcess(LockedProcess):
 
 
 def work_on_loop(loop: asyncio.AbstractEventLoop) -> Iterator[tuple[Work, contextvars.Context]]:
-    """Yield the unfinished tasks and the pending timers of an event loop, with their contexts."""
     scheduled = list(getattr(loop, "_scheduled", ()))  # uvloop does not show its timers
     timers = [one for one in scheduled if not one.cancelled()]
     for work in (*asyncio.all_tasks(loop), *timers):

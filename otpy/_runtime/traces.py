@@ -86,7 +86,6 @@ TRACING = Tracing()
 
 
 def start(proc: "Process", traceparent: str | None = None) -> None:
-    """Start a process, in the present context if there is a tracer."""
     if (tracer := TRACING.tracer) is None:
         proc.start()
     else:
@@ -100,6 +99,5 @@ def bound(fn: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def handled(me: "Process", item: Any, trace: Trace, work: Callable[[], Any]) -> Any:
-    """Call ``work``, in the context of the trace of ``item`` if there is a tracer."""
     tracer = TRACING.tracer
     return work() if tracer is None else tracer.handle(me, item, trace, work)

@@ -11,8 +11,6 @@ Pair = tuple[str, str]
 
 
 class NodeView(msgspec.Struct, frozen=True):
-    """The answer of one node: whether it is hidden, and its visible and hidden connections."""
-
     hidden: bool
     visible: list[str]
     concealed: list[str]

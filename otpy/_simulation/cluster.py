@@ -69,7 +69,6 @@ SLOW_SHARE = 0.02  # the share of all writes
 
 
 def _simulated(options: dict[str, Any]) -> NodeOptions:
-    """Return the options of a simulated node. Raises ``BadArgument``."""
     for option in ("discovery", "network", "beam"):
         if options.get(option) is not None:
             raise BadArgument(

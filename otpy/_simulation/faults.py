@@ -150,7 +150,6 @@ def draw_fault(draw: Random, nodes: Nodes, kind: type[Fault]) -> Fault:
 
 
 def check_fault(fault: Any, nodes: Nodes) -> None:
-    """Raise ``BadArgument`` unless ``fault`` is a valid fault for these nodes."""
     if not isinstance(fault, Fault):
         raise BadArgument(f"{shown(fault)} is not a fault; expected one of otpy.testing.faults")
     match fault:
@@ -168,7 +167,6 @@ def check_fault(fault: Any, nodes: Nodes) -> None:
 
 
 def checked_side(side: Any) -> tuple[str, ...]:
-    """Return the nodes of one side of a partition. Raises ``BadArgument``."""
     if isinstance(side, str) or not isinstance(side, Iterable):
         raise BadArgument(f"{shown(side)}: expected a side, such as ('a@sim',)")
     found = tuple(cast("Iterable[str]", side))
@@ -178,7 +176,6 @@ def checked_side(side: Any) -> tuple[str, ...]:
 
 
 def check_nodes(what: str, concerned: tuple[str, ...], nodes: Nodes) -> None:
-    """Raise ``BadArgument`` unless ``concerned`` are different nodes of the simulation."""
     for name in concerned:
         if name not in nodes:
             raise BadArgument(

@@ -63,7 +63,6 @@ class History:
         self.events.append(Event(self._clock.time, kind, node, what, detail))
 
     def watch(self, node: Node) -> None:
-        """Record the start of a node, and its sessions from now on."""
         name = node.name
         self.add("up", name)
         attach = partial(node.events.attach, "history")
@@ -182,5 +181,4 @@ def _row(event: Event) -> tuple[str, str]:
 
 
 def _plain(text: str) -> str:
-    """Return the text without the characters that are special in Mermaid."""
     return "".join(" " if char in ":;#\n`" else char for char in text)

@@ -23,7 +23,6 @@ def variable(name: str) -> str | None:
 
 
 def flag_variable(name: str) -> bool | None:
-    """Return a variable that is true or false, as Go spells these. Raises ``BadArgument``."""
     value = variable(name)
     if value is not None and value.lower() not in GO_FLAGS:
         raise BadArgument(f"{name}={shown(value)}: expected true or false")
@@ -52,8 +51,6 @@ def checked_file(store: str, option: str, given: object) -> str | None:
 
 
 class Credential:
-    """The present value of a token or password."""
-
     def __init__(self, what: str, given: Secret | None, now: Callable[[], float]) -> None:
         self._what, self._given, self._now = what, given, now
         self._value: str | None = given if isinstance(given, str) else None

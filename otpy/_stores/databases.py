@@ -31,7 +31,6 @@ def database_at(url: object, folder: str, argument: str) -> tuple[Vendor, str]:
 
 
 def refuse_sqlite(election: str, url: object) -> None:
-    """Raise ``BadArgument`` if an election that needs a database server is given a SQLite URL."""
     text = unquoted(url)
     if isinstance(url, PurePath) or text.lower().startswith(("sqlite:", "sqlite+")):
         raise BadArgument(

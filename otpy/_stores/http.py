@@ -69,7 +69,6 @@ Endpoints: TypeAlias = tuple[Endpoint, ...] | Changing[tuple[Endpoint, ...]]
 
 
 def _parsed(url: object, port: int | None, tls: UsesTls) -> Endpoint | None:
-    """Return the endpoint for a URL, ``host`` or ``host:port``, or None for anything else."""
     text = trimmed(url) if isinstance(url, str) else ""
     scheme = "https" if tls else "http"
     try:

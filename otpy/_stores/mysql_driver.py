@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 
 
 def code_of(error: StoreError) -> int:
-    """Return the number of the server's error that has caused this one, or 0."""
     from otpy._stores.mysql_connection import error_code
 
     return error_code(error.__cause__)

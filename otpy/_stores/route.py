@@ -70,7 +70,6 @@ class Route:
 
     @property
     def servers(self) -> int:
-        """The number of addresses of all hosts, as far as it is known."""
         return sum(len(name.known) or ASSUMED_ADDRESSES for name in self._names) or 1
 
     def hosts(self) -> list[int]:

@@ -74,14 +74,12 @@ class ServerUrl:
         return [_host(one, shared_port) for one in listed] or hosts
 
     def flag(self, name: str) -> bool | None:
-        """Remove an option that is true or false, and return it. Raises ``BadArgument``."""
         value = self.options.pop(name, None)
         if value is not None and value.lower() not in FLAGS:
             raise BadArgument(f"{name}={value} is neither true nor false")
         return None if value is None else FLAGS[value.lower()]
 
     def files(self, names: tuple[str, str, str], folder: str | None = None) -> TlsFiles:
-        """Remove the options for the authority, the certificate and the key, and return these."""
         ca, cert, key = (self.options.pop(name, None) or None for name in names)
         return TlsFiles(ca, cert, key, names, folder)
 

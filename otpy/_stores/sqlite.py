@@ -112,8 +112,6 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
 
 
 class SqliteMemory(SqliteFile):
-    """The base class of a store in memory, whose path is a URI of SQLite."""
-
     @may_use_files
     def _connect(self) -> sqlite3.Connection:
         return sqlite3.connect(self.path, isolation_level=None, check_same_thread=False, uri=True)

@@ -13,7 +13,6 @@ REMEDIES: dict[int | None, str] = {
 
 
 def with_remedy(error: Exception) -> str:
-    """Return the text of an error from a start, with the remedy if a limit has caused it."""
     if isinstance(error, OSError):
         remedy = REMEDIES.get(error.errno)
     else:

@@ -21,6 +21,5 @@ def leave_network() -> None:
 
 
 def network_of(pid: int) -> tuple[int, int]:
-    """Return what identifies the network namespace of a process."""
     found = os.stat(f"/proc/{pid}/ns/net")
     return found.st_dev, found.st_ino

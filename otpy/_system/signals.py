@@ -42,7 +42,6 @@ def stop_signals() -> set[int]:
 
 
 def described(number: int) -> tuple[str, str | None]:
-    """Return the name of a signal, and the system's description of it."""
     names = {one.value: one.name for one in signal.Signals}
     return names.get(number, f"SIG{number}"), signal.strsignal(number)
 

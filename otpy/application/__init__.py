@@ -168,7 +168,6 @@ def ensure_started(app: str, type: Type = "temporary") -> None:
 
 
 def _ensure(app: str, type: Type) -> bool:
-    """Start an application unless it runs; return whether this call started it."""
     try:
         start(app, type)
     except ApplicationError as failed:

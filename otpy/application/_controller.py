@@ -92,8 +92,6 @@ def ended(reason: Any) -> tuple[str, tuple[str, Any]]:
 
 @dataclass(slots=True)
 class StartPlan:
-    """The application that a master starts; each phase lists its classes and their arguments."""
-
     name: str
     cls: type[Application]
     args: Any
@@ -185,7 +183,6 @@ class Master(InternalServer[RunningApplication], green=False):
 
 
 def _call_start(held: RunningApplication) -> Any:
-    """Run ``start``; return why it failed, or None."""
     job = held.job
     callback = (job.cls, "start", (NORMAL_START, job.args))
 
@@ -205,7 +202,6 @@ def _call_start(held: RunningApplication) -> Any:
 
 
 def _phase(held: RunningApplication, cls: type[Application], phase: tuple[str, str, Any]) -> Any:
-    """Run one start phase; return why it failed, or None."""
     callback = (cls, "start_phase", phase)
     app = held.app if cls is held.job.cls else cls()
     ok, result = _called(callback, lambda: app.start_phase(*phase))

@@ -258,7 +258,6 @@ def place(path: object) -> Path:
 
 
 def _project_files(directory: Path) -> list[Path]:
-    """Return the files from a directory upwards, in the folders that may be entered."""
     files = [folder / "pyproject.toml" for folder in (directory, *directory.parents)]
     return [file for file in files if os.path.isfile(file)]
 
@@ -330,7 +329,6 @@ class Tables:
         self.hooked = False
 
     def load(self, spec: ApplicationSpec) -> None:
-        """Add a specification and its environment. Raises ``ApplicationError``."""
         name = spec.name
         with self.lock:
             if name in self.loaded:

@@ -603,8 +603,6 @@ def _is_called_by_subclass(kind: type[Lifespan]) -> bool:
 
 
 class _Inner:
-    """The lifespan of the inner application, if it has one."""
-
     def __init__(self, app: App, scope: MutableMapping[str, Any]) -> None:
         self._in: asyncio.Queue[Message] = asyncio.Queue()
         self._out: asyncio.Queue[Message] = asyncio.Queue()
@@ -612,7 +610,6 @@ class _Inner:
         self._task = asyncio.ensure_future(self._run(app, scope))
 
     async def _run(self, app: App, scope: MutableMapping[str, Any]) -> BaseException | None:
-        """Run the inner application; return the error with which its lifespan failed, or None."""
         try:
             await app(scope, self._in.get, self._send)
         except (Exception, ProcessExit) as error:  # whatever it is, the application has ended

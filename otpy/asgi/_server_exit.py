@@ -36,7 +36,6 @@ class ServerExit:
         self._waiting: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Ask the server to stop."""
         loop = running_loop()
         on_main = threading.current_thread() is threading.main_thread()
         servers = {"uvicorn", "hypercorn"}.intersection(_packages_of_tasks())

@@ -128,7 +128,6 @@ def joined_options(given: dict[str, Any]) -> NodeOptions | None:
 
 
 def check_no_cluster(flags: Container[str]) -> None:
-    """Raise ``BadArgument`` if ``cluster=`` was passed to the tree instead of to its node."""
     if "cluster" in flags:
         raise BadArgument(
             'cluster= is an option of the node; write node=asgi.worker_node("web", cluster=...)'
@@ -155,7 +154,6 @@ def _seeking(basename: str, strategy: Any) -> Any:
 
 
 def _port_of(name: str, directory: str | Path | None) -> int | None:
-    """Return the port of a live node of this user on this machine; None if there is none."""
     tables = user_directories() if directory is None else [Directory(directory)]
     found = (table.get(name) for table in tables)
     return next((entry.port for entry in found if entry is not None), None)

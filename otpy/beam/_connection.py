@@ -57,15 +57,11 @@ Attempt = Literal["none", "finding", "greeting"]
 
 @dataclass(slots=True)
 class Long:
-    """A long message of a process, which is sent in pieces."""
-
     sender: Pid | None
     pieces: Iterator[Data]
 
 
 class BeamConnection:
-    """The connection with the node ``name``, for one session."""
-
     def __init__(self, beams: "Beams", name: str) -> None:
         self.beams = beams
         self.node = beams.node

@@ -250,8 +250,6 @@ class NamesServer(InternalServer["State"]):
 
 
 class State:
-    """The state machine, and the processes that wait for its answers."""
-
     def __init__(self, me: Process) -> None:
         self.me = me
         self.node = me.node
@@ -402,7 +400,6 @@ def cluster(node: Node) -> list[str]:
 
 
 def ask(nodes: list[str], function: str, *args: Any) -> list[Any]:
-    """Call a function on each node. Raises ``NotNow`` if one does not answer."""
     outcomes = erpc.multicall(nodes, function, *args, timeout=ANSWER_TIMEOUT)
     for name, (how, _) in zip(nodes, outcomes, strict=True):
         if how != "ok":

@@ -73,7 +73,6 @@ class Greeting:
 
     @property
     def encrypts(self) -> bool:
-        """True during the handshake of TLS."""
         return self._tls is not None
 
     @property
@@ -169,7 +168,6 @@ class Greeting:
                 pass
 
     def _accept(self, peer: Peer) -> None:
-        """Ask for the release of the other node."""
         self.beams.replace(peer.name)
         self._peer = peer
         self._frames = Frames(self.beams.codec, peer.fragments)
@@ -202,7 +200,6 @@ class Greeting:
                 self._begin(release)
 
     def _begin(self, release: int) -> None:
-        """Hand the socket over to the connection."""
         if self.over or self._peer is None or self._question is None:
             return
         if self.connection is not None and self.connection.state != "opening":

@@ -405,7 +405,6 @@ class Beams:
         connection.notify(True)
 
     def log_refusal(self, name: str, why: str) -> None:
-        """Log a refusal, once until the node connects."""
         if self._complaints.get(name) != why:
             if len(self._complaints) >= MAX_LOGGED_REFUSALS:
                 self._complaints.clear()
@@ -440,8 +439,6 @@ class Beams:
 
 
 class MeshWithBeams(Mesh):
-    """A mesh whose node is also connected with BEAM nodes."""
-
     def __init__(self, beam: Beam, *args: Any) -> None:
         super().__init__(*args)
         self.beams = Beams(self, beam)
@@ -458,7 +455,6 @@ class MeshWithBeams(Mesh):
         return None if self.knows(name) else self.beams.to(name)
 
     def knows(self, name: str) -> bool:
-        """Return whether the mesh leads to a node."""
         return name in self.connections or self.discovery.get(name) is not None
 
     def _route_either(self, node: str, signal: Signal, session: int | None = None) -> None:
@@ -518,7 +514,6 @@ class MeshWithBeams(Mesh):
         self.beams.sockets.soon(end)
 
     def start(self, port: int) -> None:
-        """Start the mesh, and listen for BEAM nodes. Raises ``NodeError``."""
         super().start(port)
         try:
             self.beams.start()

@@ -42,7 +42,6 @@ class Tick:
 
 
 def beams_of(node: Node) -> MeshWithBeams:
-    """Return the connections with BEAM nodes. Raises ``BadArgument`` if the node has none."""
     router = node.router
     if not isinstance(router, MeshWithBeams):
         raise BadArgument(f"{node.name} is not connected with BEAM nodes; start it with beam=")
@@ -117,7 +116,6 @@ class BeamState(State):
         self.seen = {}
 
     def greet(self, nodes: list[str]) -> None:
-        """Greet ``pg`` on BEAM nodes that are new to this scope."""
         groups = self.groups
         assert isinstance(groups, BeamGroups)
         for name in groups.unmet(nodes):

@@ -54,7 +54,6 @@ class PlainSockets:
         self._wire.poll_for(sock.fileno(), READABLE | WRITABLE, either)
 
     def forget(self, sock: socket.socket) -> None:
-        """Watch a socket no more. Its owner closes it."""
         if self._readable.pop(sock.fileno(), None) is not None:
             self._wire.poll_no_more(sock.fileno())
 

@@ -107,8 +107,6 @@ def check_hook(around: object) -> None:
 
 @cache
 def _single_use_managers() -> tuple[type, ...]:
-    """Return the classes of the context managers that ``contextlib`` makes from generators."""
-
     @contextlib.contextmanager
     def plain() -> Generator[None]:
         yield
@@ -149,7 +147,6 @@ def _check_parameters(what: str, function: Callable[..., Any]) -> None:
 
 
 def _count_parameters(job: Callable[..., Any]) -> int:
-    """Return how many positional arguments a function needs."""
     function = job.__func__ if isinstance(job, MethodType) else job
     if isinstance(function, FunctionType) and not vars(function):  # inspect takes 10 times as long
         needed = function.__code__.co_argcount - len(function.__defaults__ or ())

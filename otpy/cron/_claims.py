@@ -10,7 +10,6 @@ State = Literal["waiting", "claimed", "done", "failed", "skipped", "interrupted"
 
 
 def slot_id(at: datetime) -> str:
-    """Return the id of a planned slot, which is its instant in UTC."""
     return at.astimezone(UTC).isoformat(timespec="seconds").removesuffix("+00:00") + "Z"
 
 

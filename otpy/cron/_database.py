@@ -29,12 +29,10 @@ MAX_PARTS = 150  # parts of one compound query; SQLite limits their number
 
 
 def micros(instant: datetime) -> int:
-    """Return an instant as the ledger stores it."""
     return (instant - EPOCH) // MICROSECOND
 
 
 def instant(number: int) -> datetime:
-    """Return the instant that the ledger stores as ``number``."""
     return EPOCH + MICROSECOND * number
 
 
@@ -146,7 +144,6 @@ class Database(ABC):
         return []
 
     def in_schema(self, schema: object) -> "Database":
-        """Return this database with its tables in a schema. Raises ``BadArgument``."""
         raise BadArgument(f"schema={shown(schema)}; only a ledger in PostgreSQL has a schema")
 
     def of_cluster(self, name: str) -> "Database":

@@ -50,7 +50,6 @@ class DefaultDatabase(SqliteDatabase):
         return f"sqlite:///{quote(Path(self.path).as_posix(), safe='/: ')}"
 
     def make_folder(self) -> None:
-        """Make the folder of the file if it is missing. Raises ``StoreRefused``."""
         folder = Path(self.path).parent
         try:
             Path.home().stat()  # a missing home directory is not ours to create

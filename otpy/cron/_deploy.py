@@ -260,7 +260,6 @@ class Deployment:
         turn.add_slots(due)
 
     def _new(self, name: str, schedule: str, now: datetime) -> EntryRow:
-        """Return the row of a new entry, or of one that the ledger has lost."""
         timetable = self.timetable
         if name not in timetable.last:
             return EntryRow(name, schedule, now, False, schedule)

@@ -79,8 +79,6 @@ class RunOptions(TypedDict, total=False):
 
 
 class EntryOptions(RunOptions, total=False):
-    """The options of an entry, which are the fields of ``Entry``."""
-
     name: str
 
 
@@ -509,7 +507,6 @@ def _module_name(job: Any) -> str:
 
 
 def plan_entry(entry: Entry) -> Planned:
-    """Read the expression and the zone. Raises ``BadArgument`` and ``BadExpression``."""
     text, name = read_schedule(entry.expression, entry.zone)
     if text.strip().lower() == REBOOT:
         return Planned(replace(entry, expression=text), None, UTC)
@@ -587,7 +584,6 @@ def doubts_about(expression: Times | None, zone: tzinfo) -> list[str]:
 
 
 def log_doubts(crontab: Iterable[Planned]) -> None:
-    """Warn of each doubt about the schedules once, with the first entry that has it."""
     entries: dict[str, list[Entry]] = {}
     for one in crontab:
         for doubt in doubts_about(one.expression, one.zone):

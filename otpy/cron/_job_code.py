@@ -54,7 +54,6 @@ class CodeOfCron:
             self._by_entry.pop(code.claim.name, None)
 
     def remove_ended(self) -> None:
-        """Forget the code that has ended after its ``Cron`` process."""
         for code in [code for codes in self._by_entry.values() for code in codes if not code]:
             self.remove(code)
 

@@ -53,7 +53,6 @@ class JobProblems:
     # Failures.
 
     def failed(self, name: str, reason: str, now: datetime, least: int = 1) -> None:
-        """Count an attempt that has failed or was interrupted, as at least the ``least``-th."""
         if not self.failures:
             self.reviewed = now
         if name not in self.failures:

@@ -506,7 +506,6 @@ class Jobs:
     def emit(
         self, outcome: str, entry: str, slot: str, reason: str | None, job: Running | None = None
     ) -> None:
-        """Emit ``cron_ran`` or ``cron_skipped``. ``job`` has run on this node."""
         data = {"entry": entry, "slot": slot, "outcome": outcome, "reason": reason}
         data["job"] = self.stored.job_of.get(entry) if job is None else job.declared
         if outcome == "skipped":

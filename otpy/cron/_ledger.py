@@ -346,7 +346,6 @@ class Turn:
     # Entries.
 
     def entries(self, after: int = 0) -> list[EntryRow]:
-        """Return the entries that have changed after the change with that number."""
         return [*map(EntryRow.of, self.made.rows(f"{ENTRIES} WHERE change > ?", after))]
 
     def named_entries(self, names: Sequence[str]) -> dict[str, EntryRow]:
@@ -494,7 +493,6 @@ class Turn:
         return self.made.rows(f"SELECT state FROM otpy_cron_slot {which}", *values) == [("done",)]
 
     def taken_over(self, claims: Sequence[Claim]) -> list[Claim]:
-        """Return those of the claims whose slots have a later attempt by now."""
         if not claims:
             return []
         keys = [(claim.name, claim.slot) for claim in claims]

@@ -48,7 +48,6 @@ class Limits:
             self._shared.living().append(self)
 
     def add(self, entry: Entry) -> Terms:
-        """Register the limits that apply to an entry, and return the entry's terms."""
         terms = entry.terms
         if entry.queue not in self._listed:
             terms = replace(terms, function=function_of(entry.job))

@@ -39,8 +39,6 @@ class QuietOptions(dict[str, Any]):
 
 
 class Entries(NamedTuple):
-    """The crontab of a ``Cron``, and the jobs that it declares for stored entries."""
-
     crontab: dict[str, Planned]
     jobs: dict[str, Entry]
 
@@ -51,7 +49,6 @@ class Entries(NamedTuple):
 
 
 def read_entries(options: CronOptions) -> Entries:
-    """Read the options ``crontab`` and ``jobs``. Raises ``BadArgument``."""
     planned, jobs = read_crontab(options.get("crontab", ())), read_jobs(options.get("jobs", ()))
     entries = [*(one.entry for one in planned.values()), *jobs.values()]
     if options.get("around") is not None and any(entry.isolated for entry in entries):

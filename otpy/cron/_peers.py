@@ -73,7 +73,6 @@ class Peers:
 
 
 def _ask(asker: Pid, other: str) -> None:
-    """Send the entries of a node whose ledger works."""
     options = {"kind": "cron", "most": MAX_ENTRIES}
     items: list[dict[str, Any]]
     try:

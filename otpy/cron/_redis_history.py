@@ -79,7 +79,6 @@ class History:
             most -= len(rows)
 
     def absent_entries(self) -> int:
-        """Return the number of ended entries that have not been fetched."""
         here = [-row[CHANGE] // SECONDS for key, row in self._fetched.items() if key[0] == ENTRY]
         return int(self._ask("ZCOUNT", OVER, 0, SECONDS - 1)) - here.count(ENDED_RANGE)
 

@@ -173,7 +173,6 @@ class Roster:
         return has_news and waits and self.goes_first(turn.number("nodes"))
 
     def stay(self, turn: Turn) -> None:
-        """Mark this node as alive, and its crontab as used."""
         self.must_speak = False
         turn.set_number(f"{CRONTAB}{self.id}", turn.now)
         turn.made.write(

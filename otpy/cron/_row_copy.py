@@ -43,7 +43,6 @@ def no_tables_of_jobs(store: str) -> StoreRefused:
 
 
 def _triggers() -> Generator[str]:
-    """Yield the triggers that note which rows a transaction has changed."""
     for table, columns in KEYS.items():
         for event, row in (("INSERT", "NEW"), ("UPDATE", "NEW"), ("DELETE", "OLD")):
             keys = [f"{row}.{column}" for column in columns]
@@ -60,7 +59,6 @@ def key_of(table: str, row: Sequence[object]) -> Row:
 
 
 def changed_keys(copy: sqlite3.Connection) -> list[Row]:
-    """Return the key of the row for each change that the transaction has made."""
     return [key_of(table, key) for table, *key in copy.execute("SELECT * FROM changed")]
 
 

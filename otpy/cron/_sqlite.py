@@ -94,7 +94,6 @@ class SqliteDatabase(SqliteFile, Database):
             return _has_tables(made)
 
     def _create(self) -> bool:
-        """Create what is missing; return whether the ledger is new."""
         with self.transaction() as made:
             is_new = not _has_tables(made)
             made.write(SCHEMA[-1])

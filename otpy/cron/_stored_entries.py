@@ -133,7 +133,6 @@ class StoredEntries:
                 break
 
     def _fresh(self, turn: Turn) -> set[str]:
-        """Return the entries that a transaction has read."""
         if self._read_in[0] is not turn:
             self._read_in = turn, set()
         return self._read_in[1]
@@ -201,7 +200,6 @@ class StoredEntries:
         return {row.job for row in StoredTable(turn).get(names).values()}
 
     def failed_lately(self, turn: Turn) -> list[str]:
-        """Return active entries of this node's jobs that have failed lately."""
         if not (self.jobs and turn.number(COUNTER)):
             return []
         rows = StoredTable(turn).get(turn.failed_lately()).values()

@@ -110,7 +110,6 @@ def due_slots(
 
 
 def slots_of(planned: Planned, found: Plan, now: datetime) -> list[Due]:
-    """Return the slots of a plan in their order."""
     name, grace = planned.entry.name, timedelta(seconds=planned.entry.grace)
     kept = len(found.run) > 1 or any(now - at >= grace for at in found.run)
     due = [Due(name, slot_id(at), at, kept) for at in found.run]

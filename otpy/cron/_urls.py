@@ -137,7 +137,6 @@ def check_nothing_is_left(ledger: Database, crontab: Mapping[str, Planned]) -> N
 
 
 def _was_used(ledger: Database) -> bool:
-    """Return whether a ``Cron`` has ever joined a ledger."""
     query = "SELECT 1 FROM otpy_cron_number WHERE name = 'id'"
     return ledger.exists() and bool(ledger.read(query))
 

@@ -12,7 +12,6 @@ from otpy.terms.errors import BadArgument
 
 
 def check_not_a_cache(url: object) -> None:
-    """Raise ``BadArgument`` if a ledger shares its Redis database with a cache of Django."""
     ledger = redis_url(url)
     for alias, cache in conf.settings.CACHES.items():
         if any(

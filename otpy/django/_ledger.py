@@ -217,8 +217,6 @@ class StandInLedger(DatabaseLedger):
 
 
 class JobTransaction(Transaction):
-    """The statements of the ledger inside the transaction of a job."""
-
     def __init__(self, connection: Any, database: Database) -> None:
         self.connection = connection
         self.is_limited = False

@@ -74,7 +74,6 @@ class Settings:
         return given
 
     def tree(self) -> Any:
-        """Import the children. Raises ``ImproperlyConfigured``."""
         found = self.imported()
         if callable(found) and not isinstance(found, type):
             found = found()

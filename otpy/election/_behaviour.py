@@ -105,7 +105,6 @@ class LeaderLoop(Loop):
         self.resigned = term
 
     def make_claim(self) -> Claim | None:
-        """Return this process's claim to the leadership, or None if it is not a candidate."""
         if not self.options.candidate:
             return None
         election = self.options.election
@@ -265,7 +264,6 @@ class LeaderLoop(Loop):
         return self._end_term(LostTerm(elector, "resigned"))
 
     def _end_term(self, notice: LostTerm) -> Any:
-        """Call ``surrendered``, and become a follower."""
         if isinstance(term := self.proc.term, ElectedTerm):
             term.has_resigned = notice.why == "resigned"
         self._warn_of_backlog()
@@ -510,7 +508,6 @@ class Leader(GenServer[S], Generic[S]):
 
     @classmethod
     def _otpy_options(cls) -> Options:
-        """Return the options for the elector. Raises ``BadArgument`` without an election."""
         election, candidate, stall_limit = (_option(cls, name) for name in OPTION_TYPES)
         if election is None:
             raise BadArgument(

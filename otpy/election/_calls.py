@@ -24,8 +24,6 @@ MAX_KNOWN = 1_000  # names of elections whose leader a node remembers
 
 
 class KnownLeader:
-    """The leader of one election, as its store has last named it."""
-
     def __init__(self, node: Node, election: StoreElection) -> None:
         self.node = node
         self.election = election

@@ -124,7 +124,6 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
         self.resign(elector)
 
     def end_with(self, reason: Any) -> None:
-        """End for the reason of the child, which has reported its own crash."""
         self.quit(reason, reason)
 
 
@@ -218,7 +217,6 @@ class ChildCandidate(Leader[Child], InternalServer[Child], hide_state=True):
 
 
 def _trace(child: Pid) -> Any:
-    """Return the trace context for a request that is passed on."""
     tracer = TRACING.tracer
     sending = None if tracer is None else tracer.sending(current())
     return None if sending is None else sending.to(child)

@@ -237,7 +237,6 @@ class Api:
         return str(self.ask("PUT", "/v1/session/create", until, session).json["ID"])
 
     def renew_session(self, session: str, until: float) -> bool:
-        """Return whether there is still such a session."""
         path = f"/v1/session/renew/{session}"
         return self.ask("PUT", path, until, good=(200, 404)).status == 200
 

@@ -166,8 +166,6 @@ class _BadToken(StoreError):
 
 
 class Gateway:
-    """JSON requests to etcd, with its authentication."""
-
     def __init__(self, election: Etcd, now: Now) -> None:
         self.user = election.access.user
         self.http = election.access.connection()
@@ -230,7 +228,6 @@ class Gateway:
         return f"user {shown((self.user or '').partition(':')[0])}"
 
     def _checked(self, answer: Answer) -> Any:
-        """Return the JSON of an answer, or raise the error that it stands for."""
         at = self.http.endpoint
         code, text = _error(answer)
         if answer.status == 200 and code is None:
@@ -277,7 +274,6 @@ def _is_of_etcd(answer: Answer) -> bool:
 
 
 def _error(answer: Answer) -> tuple[int | None, str]:
-    """Return the code of an error, or None if it is none of gRPC, and its text."""
     try:
         got: Any = json.loads(answer.body)
         error: Any = got["error"] if isinstance(got.get("error"), dict) else got  # streams nest it
@@ -465,8 +461,6 @@ def _entries(answer: Any) -> list[Entry]:
 
 
 class EtcdWatch(Watch):
-    """The wait for the deletion of a key of the queue."""
-
     def __init__(self, election: Etcd, now: Now) -> None:
         self.ttl = election.seconds
         self.gateway = Gateway(election, now)

@@ -110,7 +110,6 @@ def election_at(
 def _election_in(
     vendor: str, address: Any, name: str, ttl: Seconds, direct: Url | None, schema: str | None
 ) -> "Replaceable":
-    """Return the election in a kind of database. ``address`` is its URL, or SQLite's file."""
     if vendor == "sqlite":
         return Sqlite(name, address, ttl, schema)
     if vendor == "postgresql":

@@ -53,7 +53,6 @@ class MemoryServer:
             return key
 
     def keep(self, name: str, token: int, ttl: float) -> Key | None:
-        """Renew the key if it still has this token; return who holds it."""
         with self._lock:
             key, now = self.holding(name), self.now()
             if key is not None and key.token == token:

@@ -40,8 +40,6 @@ RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has c
 
 @dataclass(frozen=True)
 class GlobalElection(StoreElection):
-    """``election=Global(name)``, with or without a quorum."""
-
     is_local: ClassVar[bool] = True
 
     name: Any

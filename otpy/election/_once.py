@@ -159,7 +159,6 @@ class Turn(ChildCandidate):
         return None
 
     def begin(self, state: Child, lease: Lease) -> Any:
-        """Start the function, unless the lease has expired."""
         me = current()
         self.latest_run = me.term
         result = super().elected(state, lease)

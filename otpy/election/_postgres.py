@@ -292,8 +292,6 @@ class PostgresElection(Postgres):
 
 
 class Table:
-    """The requests of one candidate to the table."""
-
     def __init__(self, election: Postgres, client: "Client[Database]") -> None:
         self.client = client
         self.schema = election.schema
@@ -528,7 +526,6 @@ class PostgresStore(TableStore["Database"]):
 
 
 def checked_schema(what: str, schema: object) -> str:
-    """Return the trimmed name of a schema. Raises ``BadArgument``."""
     name = trimmed(schema) if isinstance(schema, str) else ""
     if not (name and name.isprintable() and len(name.encode()) <= LONGEST_SCHEMA):
         raise BadArgument(

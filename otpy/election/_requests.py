@@ -58,7 +58,6 @@ class ThreadlessWatch:
 def serve(
     election: StoreElection, leader: Pid, elector: Pid, store: Store[Any] | None = None
 ) -> None:
-    """Make requests until the elector ends."""
     process.link(elector)
     candidate = pid_to_stored(leader)
     while True:

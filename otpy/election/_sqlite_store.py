@@ -109,7 +109,6 @@ class Extensions:
         return draft
 
     def until(self, token: int) -> int:
-        """Return the time until which a term has been extended, or 0."""
         try:
             return int(self._path(token).read_bytes().removeprefix(EXTENSION_FORMAT))
         except FileNotFoundError, ValueError:  # a power cut may leave an empty file
@@ -137,7 +136,6 @@ class Extensions:
                 draft.unlink()
 
     def remove(self, token: int) -> None:
-        """Remove the files of a term that is over."""
         for path in (self._draft(token), self._path(token)):
             with suppress(OSError):
                 path.unlink()

@@ -37,8 +37,6 @@ POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node kn
 
 
 class Store[S](ABC):
-    """The requests of one candidate."""
-
     _otpy_needs_thread: ClassVar[bool] = True  # False if its methods wait only for messages
 
     @abstractmethod
@@ -190,7 +188,6 @@ class StoreElection(ABC):
 
     @property
     def _otpy_kind(self) -> str:
-        """The kind of store, for listings."""
         return type(self).__name__.removesuffix("Election").lower()
 
     @property
@@ -209,8 +206,6 @@ class StoreElection(ABC):
 
 @dataclass(frozen=True, repr=False)
 class ServerElection(StoreElection):
-    """An election under a name that a database can store."""
-
     def __post_init__(self) -> None:
         super().__post_init__()
         what, ttl = type(self).__name__, getattr(self, "ttl", TTL)

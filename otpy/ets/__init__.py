@@ -212,7 +212,6 @@ def insert_new(table: AnyTable, rows: Row | list[Row]) -> bool:
 
 
 def _rows(table: Table, what: str, rows: Any) -> list[tuple[Key, Row]]:
-    """Return rows with the stored forms of their keys."""
     return [(_key_of(table, what, row), row) for row in (rows if is_list(rows) else [rows])]
 
 

@@ -99,8 +99,6 @@ class Overlay(dict[Key, Any]):
 
 
 class Rows:
-    """Rows with unique keys: a ``set``."""
-
     several: ClassVar[bool] = False  # True if a key can have several rows
 
     def __init__(self, at: int) -> None:
@@ -163,7 +161,6 @@ class Rows:
         return self.remove(key) if found is not None and same(found, row) else []
 
     def remove_exactly(self, key: Key, row: Row) -> bool:
-        """Remove this very row; return whether it was there."""
         return self.rows.get(key) is row and bool(self.remove(key))
 
     def remove_each(self, going: Sequence[tuple[Key, Row]]) -> list[Key]:

@@ -40,8 +40,6 @@ NOBODY = Nobody()
 
 
 class TableOptions(TypedDict, total=False):
-    """The options in ``(Table, {...})``."""
-
     name: Required[Name]
     type: str
     keypos: int
@@ -84,8 +82,6 @@ class Table:
 
 
 class Options(NamedTuple):
-    """The arguments of ``ets.new``."""
-
     name: Any
     type: Any = "set"
     access: Any = "protected"
@@ -129,8 +125,6 @@ class TableServer(InternalServer[Table], kernel=True):
 
 
 class Owners:
-    """The tables of a node, by their owners and by their names."""
-
     def __init__(self) -> None:
         self.tables: dict[Pid, dict[Table, None]] = {}
         self.named: dict[str, Table] = {}
@@ -154,7 +148,6 @@ class Owners:
             del self.named[key]
 
     def forget(self, table: Table, pid: Pid) -> None:
-        """Remove a table of a live process."""
         with self.lock:
             self.release_name(table)
             held = self.tables.get(pid, {})
@@ -185,7 +178,6 @@ def create(options: Options) -> Table:
 
 
 def ended(node: Node, owners: Owners, pid: Pid) -> list[Signal]:
-    """Free the tables of a process that has ended."""
     if pid in owners.tables:
         with owners.lock:
             tables = owners.tables.pop(pid, {})
@@ -199,7 +191,6 @@ def ended(node: Node, owners: Owners, pid: Pid) -> list[Signal]:
 
 
 def find(table: Any, what: str) -> Table:
-    """Return a table, or the one with a name, for the function ``what``. Raises ``NoTable``."""
     if type(table) is Table:
         return table
     node = current().node

@@ -394,8 +394,6 @@ def async_info(stage: Dest, message: Any) -> None:
 
 
 class _Reading:
-    """The state of a producer made of an iterable."""
-
     def __init__(self, source: Iterator[Any]) -> None:
         self.source = source
         self.owed = 0  # events that consumers wait for
@@ -405,8 +403,6 @@ class _Reading:
 
 
 class _Start(NamedTuple):
-    """The argument of a producer made of an iterable."""
-
     events: Iterable[Any]
     options: dict[str, Any]
 

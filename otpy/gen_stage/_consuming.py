@@ -135,7 +135,6 @@ class ConsumingLoop(Loop):
         return self._take()
 
     def _unread(self, item: UnreadMessage) -> Any:
-        """Handle a message of another node that cannot be read as a whole."""
         message = read_message(item)
         kind = type_of(message)
         if kind is Events:

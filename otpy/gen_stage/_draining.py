@@ -187,7 +187,6 @@ class DrainingLoop(ProducingLoop):
         return self._take()
 
     def _is_about_to_stop(self) -> bool:
-        """Return whether the node, or a supervisor above this stage, is stopping."""
         node = self.proc.node
         proc: Process | None = self.proc
         while (parent := behaviour_of(proc).parent) is not None:

@@ -21,8 +21,6 @@ PAUSES = Doubling(0.01, 1.0)  # seconds between tries to subscribe to a producer
 
 
 class SubscribeTo(msgspec.Struct, frozen=True):
-    """A request to a consumer to subscribe to a producer."""
-
     producer: Any
     options: Options
 
@@ -48,8 +46,6 @@ class Inform(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True, eq=False)
 class Handling(OwnItem):
-    """A list of events that ``handle_events`` handles."""
-
     upstream: "Upstream"
     events: list[Any]
     count: int
@@ -61,8 +57,6 @@ class Handling(OwnItem):
 
 @dataclass(slots=True, eq=False)
 class Asking(OwnItem):
-    """A request for events, which ``handle_demand`` handles."""
-
     demand: int
     callback = "handle_demand"
 
@@ -72,8 +66,6 @@ class Asking(OwnItem):
 
 @dataclass(slots=True, eq=False)
 class Ending(OwnItem):
-    """The end of a subscription, which ``handle_cancel`` handles."""
-
     why: tuple[str, Any]
     upstream: "Upstream | None"  # None in the producer
     callback = "handle_cancel"
@@ -84,8 +76,6 @@ class Ending(OwnItem):
 
 @dataclass(slots=True, eq=False)
 class Subscribing(OwnItem):
-    """A new subscription, which ``handle_subscribe`` handles."""
-
     upstream: "Upstream | None"  # None in the producer
     callback = "handle_subscribe"
 
@@ -95,8 +85,6 @@ class Subscribing(OwnItem):
 
 @dataclass(slots=True, eq=False)
 class Failing(OwnItem):
-    """Events that are given up, which ``handle_failed`` handles."""
-
     events: list[Any]
     reason: Any
     callback = "handle_failed"
@@ -107,8 +95,6 @@ class Failing(OwnItem):
 
 @dataclass(slots=True, eq=False)
 class Done(OwnItem):
-    """Events that have gone through the pipeline, which ``handle_done`` handles."""
-
     events: list[Any]
     callback = "handle_done"
 

@@ -75,8 +75,6 @@ class UnreadEvent:
 
 
 class UnreadableEvents:
-    """The consumer's record of the events of one subscription that it cannot read."""
-
     def __init__(self, subscription: Subscription, intake: Intake) -> None:
         self.subscription, self.intake = subscription, intake
         self.gives_back = False  # True if the producer has sent ``Keeps``

@@ -156,8 +156,6 @@ def _end_holders(holders: list[Pid], seconds: float) -> None:
 
 
 class _GlobalNames:
-    """The name service behind ``Global(...)`` on one node."""
-
     scope: Literal["node", "cluster"] = "cluster"
 
     def __init__(

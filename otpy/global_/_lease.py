@@ -88,7 +88,6 @@ class LeasedNames:
         return bool(gen_server.call(At(SERVER, here), request, None))
 
     def lease_of(self, name: Any, pid: Pid) -> Lease | None:
-        """Return the lease under which a process of this node holds the name now."""
         candidacy = self.leases.candidacies.get((name, pid))
         if candidacy is None or candidacy.candidate.state != HOLDING:
             return None

@@ -243,7 +243,6 @@ class Candidates:
         gen_server.reply(from_, False)
 
     def begin(self, name: Any, pid: Pid, quorum: Quorum) -> Candidacy:
-        """Begin a candidacy, which asks for the lease at once."""
         others = tuple(self.node.connections.visible())
         asked = self.service.asked
         candidate = Candidate(self.here, name, pid, quorum, self.lease, others, asked)

@@ -177,7 +177,6 @@ class LeaseServerState(Candidates):
         return store.load() if self.node.simulated else process.blocking(store.load)
 
     def disk(self, what: str, so: str, method: Callable[..., None], *args: Any) -> bool:
-        """Call a method of ``LeaseStore`` that writes; return whether that succeeded."""
         write = partial(method, self.service.store, self.incarnation, *args)
         try:
             if self.node.simulated:

@@ -109,8 +109,6 @@ class _NodeRegistry(CollectorRegistry):
 
 
 class _Registry:
-    """The registry of one node, created on first use."""
-
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._registry: _NodeRegistry | None = None

@@ -339,7 +339,6 @@ class Metrics:
         return (server.name, server.standby is None) if isinstance(server.name, Global) else None
 
     def _items(self, kind: str) -> list[dict[str, Any]]:
-        """Return what a listing of the node has now; nothing if it changes meanwhile."""
         listing = self.node.listings.get(kind)
         try:
             return [] if listing is None else list(listing(False))

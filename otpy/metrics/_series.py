@@ -37,8 +37,6 @@ class Histogram:
 
 @dataclass(slots=True)
 class Series:
-    """The series of one metric, which live as long as the node."""
-
     metric: Metric
     numbers: dict[Key, float] = field(default_factory=dict[Key, float])
     histograms: dict[Key, Histogram] = field(default_factory=dict[Key, Histogram])

@@ -56,7 +56,6 @@ def _failed(why: str | None) -> Result:
 
 
 def why_out_of_reach(poller: ClusterPoller, order: dict[str, str]) -> str:
-    """Return why no node has the incarnation of the process that an order names."""
     if not order.get("incarnation"):
         return "this page is out of date; load it again"
     node = node_of(order.get("of", ""))

@@ -155,7 +155,6 @@ def describe_event(item: dict[str, Any]) -> dict[str, Any]:
 
 
 def _link(item: Data) -> Data | None:
-    """Return the page that has more on the subject of an event."""
     name, data = item["event"], item["data"]
     if name in PROBLEM_EVENTS:
         return page_of_problem(data)

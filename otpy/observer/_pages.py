@@ -193,7 +193,6 @@ def _ask_names(poll: Poll, match: str, kind: str | None) -> list[Data]:
 
 
 def events(poll: Poll, query: Query, first: bool) -> Data:
-    """Return the latest events that fit, in words."""
     match, wanted = query.get("match", "").lower(), query.get("event")
     kept = poll.events()
     found: list[Data] = []

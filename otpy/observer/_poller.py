@@ -63,7 +63,6 @@ def _hold(
 
 
 def _incarnations(cluster: Cluster) -> dict[str, str]:
-    """Return the present incarnation of each connected node, as its handshake has told it."""
     node = cluster.node
     creations = {**node.connections.peers, node.name: node.creation}
     return {name: f"{one.started:x}-{one.bits:x}" for name, one in creations.items()}
@@ -182,7 +181,6 @@ class ClusterPoller:
         return self._shared(key, answers, COST_FACTOR if costly else 0)
 
     def node_with(self, incarnation: str) -> str | None:
-        """Return the node that has an incarnation, or None if it has restarted or is silent."""
         present, known = self.present(), _incarnations(self.cluster)
         return next((name for name in present if known.get(name) == incarnation), None)
 

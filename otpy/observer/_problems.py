@@ -125,7 +125,6 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
 
 
 def page_of_problem(problem: Item) -> Item | None:
-    """Return the link to the page on which one deals with a lasting problem, if there is one."""
     if problem["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
         return _link("cron", "Its runs", of=problem["subject"])
     if problem["kind"] in ("cron_job_missing", "cron_single_runs_failing"):

@@ -23,7 +23,6 @@ STATE = ("status", "state", "state_error", "dictionary", "log")  # what a proces
 
 
 def process(poll: Poll, query: Mapping[str, str], first: bool) -> Data:
-    """Return one ``process``, or the rows of several in ``found``, and the ``stored`` keys."""
     nothing: Data = {"text": "", "found": [], "process": None, "stored": merged_stored([])}
     if query.get("key"):
         return nothing | _key(poll, query)

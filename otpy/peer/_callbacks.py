@@ -156,7 +156,6 @@ class Callbacks:
         return (), NOTHING
 
     def format_status(self, talk: Conversation, value: Packed, why: str) -> Result:
-        """Return the state, and the other fields that ``format_status`` has changed."""
         status = self.child.open(talk, value)
         if not self.module._otpy_hides_state:
             status["state"] = self.state

@@ -28,7 +28,6 @@ def trace() -> dict[str, str]:
 
 
 def in_trace(headers: dict[str, str], function: Callable[..., Any], *args: Any) -> Any:
-    """Call a function in the trace of the other OS process."""
     from opentelemetry.context import attach, detach, get_current
 
     token = attach(_propagator().extract(headers, get_current()))
@@ -71,7 +70,6 @@ def variables(context: Context | None) -> list[Any]:
 
 
 def with_variables(sent: list[Any], function: Callable[..., Any], *args: Any) -> Any:
-    """Call a function in a new context with the ``variables`` of the parent."""
     context = copy_context()
     for one in filter(None, sent):
         if type(one) is str:

@@ -102,8 +102,6 @@ class Coroutines:
         return result
 
     def cancel_all(self) -> None:
-        """Cancel all tasks and wait for them, as the end of ``asyncio.run`` does."""
-
         async def cancel() -> None:
             tasks = [one for one in asyncio.all_tasks() if one is not running_task()]
             for task in tasks:
@@ -236,8 +234,6 @@ def replace_aio(child: "Child", module: ModuleType) -> None:
 
 
 class _Stream:
-    """A stream of the parent, for ``async for``."""
-
     def __init__(self, child: "Child", stream: Any) -> None:
         self._waiting = child.coroutines.waiting
         self._stream = stream

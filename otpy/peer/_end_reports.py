@@ -66,7 +66,6 @@ def report_survivors(
 
 
 def report_failed_stop(command: str, code: int, pid: int | None) -> None:
-    """Log the end of a stopping command, or of the process ``pid`` that it has left behind."""
     subject = f"`{command}`" if pid is None else f"OS process {pid} of `{command}`"
     if code > 0:  # some programs always stop so, as ffmpeg does with 255
         LOG.info("%s exited with code %d during its stop", subject, code)

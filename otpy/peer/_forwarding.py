@@ -131,7 +131,6 @@ def _no_node() -> NoReturn:
 
 
 def _is_public_in_aio(name: str) -> bool:
-    """Return whether a module is ``aio``, or one within it that has functions for programs."""
     private = ("_functions", "_horde", "_run", "_stream", "_wrap", "_node", "_cluster")
     return f"{name}.".startswith("otpy.aio.") and name.rpartition(".")[2] not in private
 
@@ -205,7 +204,6 @@ def forward(
     args: tuple[Any, ...],
     kwargs: dict[str, Any],
 ) -> Any:
-    """Call a function in the parent."""
     given: Sequence[Any] = args
     if _lending(original):
         given, kwargs = _lend_functions(child, original, args, kwargs)

@@ -123,7 +123,6 @@ def _load_script(file: str | None, spec: str | None, source: bytes | None) -> No
 
 
 def _has_guard(script: ast.Module) -> bool:
-    """Return whether a script compares its ``__name__`` with anything."""
     return any(
         isinstance(one, ast.Name) and one.id == "__name__"
         for node in ast.walk(script)

@@ -183,7 +183,6 @@ def _await_starting_worker(workers: list[object], size: int) -> None:
 
 
 def _open_instances(module: str, class_name: str) -> list[Any]:
-    """Return the instances of a class that ``multiprocessing`` would close at the exit."""
     try:
         kind = getattr(sys.modules[module], class_name)
         finalizers = sys.modules["multiprocessing.util"]._finalizer_registry.copy().values()

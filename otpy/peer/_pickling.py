@@ -320,7 +320,6 @@ def _decoded(find: Find, modules: set[str], data: bytes, inner: list[Any]) -> An
 
 
 def unpacked(value: Any, parts: Iterable[Any]) -> Any:
-    """Return a value that the codec has encoded with these parts."""
     reader = Unpacking()
     reader.parts = [*parts]
     return reader.whole(reader.unpack(value))

@@ -44,8 +44,6 @@ from otpy.peer._wire import (
 
 
 class _Piece(msgspec.Struct):
-    """The data for one system call."""
-
     data: Any
     files: Sequence[Shared]
     sent: list[int]  # the result of that call, once it has been made
@@ -72,7 +70,6 @@ class ReentrantWire(Wire):
             self._poll(select.POLLOUT)
 
     def post(self, head: Sequence[Any], value: Packed = NOTHING, fds: Sequence[int] = ()) -> None:
-        """Queue a whole frame for ``flush``."""
         data, parts, files = encoded(head, value, len(fds))
         if fds:  # an interrupted caller closes its own before the frame has left
             files = [*(Shared(os.dup(fd), 0) for fd in fds), *files]

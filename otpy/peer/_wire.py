@@ -59,7 +59,6 @@ class Shared:
 
     @classmethod
     def copy_of(cls, memory: memoryview) -> "Shared":
-        """Copy memory into a new file. Raises ``OSError``."""
         made = cls(unnamed_file(), len(memory))
         if _is_scarce(made.fd):
             raise OSError("too many open files")

@@ -318,7 +318,6 @@ class Groups:
         return effects
 
     def more(self, pid: Pid) -> Effects:
-        """Send the next piece to a peer."""
         peer = self.peers.get(pid.node)
         return self._piece(peer, False) if peer and peer.pid == pid and peer.unsent else []
 
@@ -371,7 +370,6 @@ class Groups:
         return effects
 
     def _replace(self, peer: Peer, key: Key, numbers: list[int]) -> Effects:
-        """Replace all members that a group has on the peer's node."""
         if peer.stale is not None:
             peer.stale.pop(key, None)
         new = _pids(peer, numbers)
@@ -424,7 +422,6 @@ class Groups:
         return self._notify(False, key, leavers) if leavers else []
 
     def _drop(self, peer: Peer, key: Key, count: int) -> Effects:
-        """Remove all members that a group has on the peer's node."""
         members = self.table[key]
         if count == len(members):
             del self.table[key]
@@ -449,7 +446,6 @@ class Groups:
         counts[key] = count + len(pids)
 
     def _remove(self, counts: Counts, key: Key, pids: Sequence[Pid]) -> Iterable[Pid]:
-        """Remove each pid once; return those that were members."""
         members, count = self.table[key], counts[key]
         low = _begin(members, pids[0])
         if len(pids) == 1:

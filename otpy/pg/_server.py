@@ -302,7 +302,6 @@ class State:
         key: Key,
         pids: tuple[Pid, ...],
     ) -> None:
-        """Send an event to the monitors, which are aliases."""
         found = readable([key])
         if not found:
             with self.scope.lock:

@@ -375,7 +375,6 @@ class Pool(InternalServer[Dispatcher], green=False):
     # Workers.
 
     def _start_all(self) -> None:
-        """Start all workers at once, and wait for them. Raises ``StartError``."""
         for worker in self.workers:
             self._start(worker)
         while self.asked:

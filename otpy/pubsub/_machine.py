@@ -54,6 +54,5 @@ class Subscriptions:
             del self.topics[topic]
 
     def of(self, topic: str) -> list[Pid]:
-        """Return the subscribers of a topic, in the order in which they subscribed."""
         found = self.topics.get(topic)
         return [] if found is None else list(found)

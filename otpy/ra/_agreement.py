@@ -118,7 +118,6 @@ class Agreement:
     # Messages.
 
     def send(self, to: str | None, **fields: Any) -> None:
-        """Send the own status to a member, or to all others."""
         applying, me, known = self.applying, self.node.name, self.results.knowledge()
         record = applying.replays.binding_record()
         status = Status(me, self.version, 2, *known, bool(self.stopped), record=record, **fields)

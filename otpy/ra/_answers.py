@@ -150,7 +150,6 @@ class Answering:
         self.backlog.send(caller.pid.node, gen_server.reply, caller, answer)
 
     def notify(self, pid: Pid, message: Applied) -> None:
-        """Send the results of pipelined commands."""
         try:
             self.backlog.send(pid.node, send_if_connected, pid, message)
         except NotSendable as error:

@@ -273,12 +273,10 @@ class Applying:
 
     @property
     def leader(self) -> str | None:
-        """The node of the leader that the member knows."""
         return self.answering.leader
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The nodes of the members, as of the last applied entry."""
         return self.addresses.nodes_of(self.members.names)
 
     @contextlib.contextmanager
@@ -338,7 +336,6 @@ class Applying:
         self.answer_waiting()
 
     def send_copy(self, member: str) -> None:
-        """Send the state to a member that has stopped."""
         if (data := self.copies.saved()) is not None:
             copy = pack((self.replicated.index, self.term, pack(self.members), data))
             to = At(self.cluster, member)
@@ -425,7 +422,6 @@ class Applying:
             self.answering.notify(pid, Applied(self.leader, tuple(replies)))
 
     def finish(self) -> None:
-        """Do what follows from the entries that were applied."""
         self.progress_at = self.activity.began
         self.publish()
         self.answer_waiting()
@@ -580,7 +576,6 @@ class Applying:
                 self.effects.do(effect)
 
     def note_conversion(self, reply: Any) -> None:
-        """Report it if ``apply`` has raised on ``NewVersion``."""
         problem = Problem(self.node, LOG, "raft_version", self.cluster)
         if isinstance(reply, Failure) and self.replicated.version < self.agreement.version:
             problem.report(
@@ -640,7 +635,6 @@ class Applying:
 
     @property
     def role(self) -> Role:
-        """The role as the machine sees it."""
         return "leader" if self.leads else "follower"
 
     def role_changed(self, change: Lead) -> None:
@@ -666,7 +660,6 @@ class Applying:
         gen_server.cast(self.member, Event(kind, body, caller, term))
 
     def propose_value(self, kind: str, value: Any, caller: Piped | None = None) -> None:
-        """Put a command or an event for the machine into the log."""
         try:
             self.propose(kind, self.replicated.encode(value), caller)
         except NotSendable as error:

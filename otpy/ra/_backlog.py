@@ -30,8 +30,6 @@ class Writable:
 
 
 class Backlog:
-    """The waiting messages of the current process, by node."""
-
     __slots__ = ("cluster", "me", "queues")
 
     def __init__(self, cluster: str) -> None:

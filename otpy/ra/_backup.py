@@ -54,7 +54,6 @@ class Backup(msgspec.Struct, omit_defaults=True):
 
     @classmethod
     def decode(cls, data: bytes, path: object) -> "Backup":
-        """Return the content of a file. Raises ``RaftStoreError``."""
         if not data.startswith(FORMAT):
             raise RaftStoreError(f"{path} is not a backup of a Raft cluster")
         if not HEADER.startswith(data[: len(HEADER)]):

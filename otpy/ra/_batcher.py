@@ -143,7 +143,6 @@ class Batchers:
                 self.send(current(), target, commands[at : at + MAX_COMMANDS])
 
     def hand_out(self, message: bytes) -> None:
-        """Give the answers to a batch to the processes that wait for them."""
         me = current()
         try:
             leader, answers = read_answers(message)

@@ -83,7 +83,6 @@ class Checkpoints(ABC):
         return None
 
     def forget(self, cluster: str, most: int | None = None) -> None:
-        """Remove the checkpoints of a member up to an index, or all."""
         for index in self.indexes(cluster):
             if most is None or index <= most:
                 self.remove(cluster, index)

@@ -99,6 +99,5 @@ def _imports(source: bytes) -> Iterator[str]:
 
 
 def _beside(path: Path, names: set[str]) -> list[Path]:
-    """Return the packages and modules with these names in the folder of a package or module."""
     found = (one for one in path.parent.iterdir() if one.name.partition(".")[0] in names)
     return sorted(one for one in found if one.suffix in (("",) if one.is_dir() else SUFFIXES))

@@ -80,7 +80,6 @@ class Copies:
             problem.clear()
 
     def report_unstorable(self, error: Exception | None) -> None:
-        """Report that the state cannot be encoded; without an error, that it can."""
         problem = Problem(self.node, LOG, "raft_unstorable", self.cluster)
         if error is None:
             problem.clear()
@@ -118,14 +117,12 @@ class Copies:
                 LOG.warning("%s: no checkpoint at %d: %s", self.cluster, index, error)
 
     def release(self, cursor: int) -> None:
-        """Make the latest checkpoint up to an index the snapshot."""
         found = self.checkpoints.latest(self.cluster, self.uid, cursor)
         if found is not None:
             gen_server.cast(self.applying.member, Taken(found.index, found.data))
             self.forget(found.index)
 
     def forget(self, index: int) -> None:
-        """Remove the checkpoints that a snapshot replaces."""
         try:
             self.checkpoints.forget(self.cluster, index)
         except OSError as error:

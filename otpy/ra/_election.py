@@ -107,7 +107,6 @@ def _local_key(election: Raft, timeout: float) -> tuple[Key | None, int]:
 
 
 def ttl_of(state: Keys, name: str, token: int) -> float:
-    """Return the ttl that the holder with this token has recorded, or 0."""
     later = (one for one, key in state.items() if is_tuple(one) and key[1] > token)
     return max((one[2] for one in later if one[:2] == (TTL_MARK, name)), default=0.0)
 

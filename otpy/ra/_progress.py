@@ -41,15 +41,12 @@ class Reached(NamedTuple):
         return cls(number, stored.term, stored.commit, last, stored.vote is not None)
 
     def is_behind(self, other: "Reached") -> bool:
-        """Return whether this lacks something of ``other``."""
         if self.term != other.term:
             return self.term < other.term or self.commit < other.commit
         return self.commit < other.commit or self.last < other.last or self.voted < other.voted
 
 
 class Progress:
-    """The file, with a record for each member."""
-
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file: int | None = None
@@ -66,7 +63,6 @@ class Progress:
         return [Reached(*RECORD.unpack(one[:-4])) for one in records if one == _sealed(one[:-4])]
 
     def begin(self, members: list[Reached]) -> None:
-        """Replace the records. Raises ``OSError``."""
         self.close()
         self._records, self._data = {}, bytearray(HEADER)
         for one in members:
@@ -94,7 +90,6 @@ class Progress:
         self.put(Reached(number, write.term, write.commit, last, write.vote is not None))
 
     def flush(self) -> None:
-        """Write the records that have changed."""
         changed, self._changed = self._changed, []
         if changed and self._file is not None:
             first = min(changed)

@@ -51,8 +51,6 @@ WAY_ON = (
 
 
 class ReplayChecks:
-    """The part of an applier that records the digest of its state, and checks replays by it."""
-
     def __init__(self, applying: "Applying") -> None:
         self.applying, self.agreement, self.node = applying, applying.agreement, applying.node
         self.replicated, self.lineage = applying.replicated, lineage(applying.uid)
@@ -96,7 +94,6 @@ class ReplayChecks:
 
     @property
     def is_quick(self) -> bool:
-        """True if a digest of the state hardly delays commands."""
         return self.cost <= SLOW_DIGEST and len(self.replicated.saved) <= LARGE_STATE
 
     def catch_up(self) -> None:
@@ -113,7 +110,6 @@ class ReplayChecks:
             self.alarm.set(due)
 
     def record(self, allowance: Allowance) -> None:
-        """Replace the stored record by that of the present state."""
         began, cpu_before = self.node.clock.now(), time.thread_time()
         self.recorded, term, code = self.last_index, self.last_term, self.agreement.code
         with suppress(NotSendable, DecodeError):  # the next snapshot reports such a state
@@ -140,7 +136,6 @@ class ReplayChecks:
     # The own replay.
 
     def note_loaded(self, index: int) -> None:
-        """Note that a copy has replaced the state."""
         self.expected = {at: record for at, record in self.expected.items() if at > index}
         self.last_index = self.recorded = index
         self.broken = None
@@ -171,7 +166,6 @@ class ReplayChecks:
         return False
 
     def stop(self, record: StateRecord) -> None:
-        """Stop the member, whose state contradicts a record."""
         self.broken, self.applying.diverged = record, True
         self.store(record.encode())  # the own record may be one of the wrong state
         why = SAME_RELEASE if record.code == self.agreement.code else OTHER_RELEASE
@@ -212,7 +206,6 @@ class ReplayChecks:
         return next((one for one in records if one is not None and one.by_leader), None)
 
     def note_leader(self, term: int) -> None:
-        """Note that the member knows the leader of a term."""
         self.first_term = self.first_term or term
 
     def awaits_records(self) -> bool:

@@ -55,7 +55,6 @@ class Reporter:
             self.log(f"{node.name} was removed")
 
     def log_members(self) -> None:
-        """Log the changes of members that have been committed, since this member was made."""
         raft, nodes = self.raft, self.addresses.nodes_of
         for index, new in raft.log.memberships:
             if not self.index < index <= raft.commit:
@@ -73,13 +72,11 @@ class Reporter:
 
 
 def silent_members(raft: Raft, now: float) -> list[str]:
-    """Return the members that a leader has not heard for long."""
     since = now - SILENT_TIMEOUTS * raft.timings.election
     return [name for name, peer in list(raft.peers.items()) if peer.heard < since]
 
 
 def check_health(raft: Raft, addresses: Addresses) -> None:
-    """Report or clear the problems of a member."""
     node, cluster = addresses.node, addresses.cluster
     leaderless = raft.leader is None and raft.role != "removed"
     silent = addresses.nodes_of(silent_members(raft, raft.now))
@@ -106,7 +103,6 @@ def _report(how: Callable[..., None], problem: Problem, cluster: str, nodes: Seq
 
 
 def _report_leaderless(problem: Problem, cluster: str, voters: Sequence[str]) -> None:
-    """Report that nobody leads, with the voters that are away or have lost their data."""
     node = problem.node
     text = f"the Raft cluster {cluster!r} has no leader, as far as this node knows"
     away = [one for one in voters if one != node.name and one not in node.peers]

@@ -464,7 +464,6 @@ class SqliteStore(Store):
             raise self._failure(error) from error
 
     def _failure(self, error: sqlite3.Error) -> RaftStoreError:
-        """Return the error for a write that has failed; close the store if the disk has failed."""
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
         if code == sqlite3.SQLITE_FULL:
             return DiskFull(f"{self.path}: {error}")
@@ -626,7 +625,6 @@ class SqliteStore(Store):
         self._connected().execute(query, (key, len(run), RUN, data))
 
     def _cut(self, number: int, first: int) -> None:
-        """Remove the entries from ``first`` on."""
         db, start = self._connected(), number << INDEX_BITS
         key = self._row_at(number, first)
         query = "SELECT term, kind, data FROM entries WHERE key=?"

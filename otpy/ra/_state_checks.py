@@ -43,8 +43,6 @@ SPLIT_OBJECTS = (
 
 
 class StateChecks:
-    """The part of an applier that compares its state."""
-
     def __init__(self, applying: "Applying", is_new: bool) -> None:
         self.applying, self.agreement, self.node = applying, applying.agreement, applying.node
         self.comparison = Comparison()
@@ -63,7 +61,6 @@ class StateChecks:
 
     @property
     def is_quick(self) -> bool:
-        """True if a digest of the state hardly delays commands."""
         saved = self.applying.replicated.saved
         return self.digest_cost <= SLOW_DIGEST and len(saved) <= LARGE_STATE
 
@@ -73,7 +70,6 @@ class StateChecks:
         return self.suspect and not self.judged
 
     def check(self, now: float) -> None:
-        """End the round or the problem if that is due."""
         if now >= self.judge_at:
             self.end_round()
         if now >= self.clear_at:
@@ -132,7 +128,6 @@ class StateChecks:
             self.judge_state()
 
     def share_digest(self, checked: bool = False) -> None:
-        """Send all members the digest of the present state."""
         applying, began = self.applying, self.node.clock.now()
         replicated, self.compare_index = applying.replicated, 0
         number, leave_out = self.asked
@@ -193,7 +188,6 @@ class StateChecks:
             self.leave_out = ()
 
     def judge_state(self) -> None:
-        """Act on the digests that have arrived."""
         applying, comparison = self.applying, self.comparison
         majority, me, leader = applying.members.majority, self.node.name, applying.leader
         if comparison.digests.keys() >= set(applying.nodes):

@@ -32,7 +32,6 @@ class StateRecord(msgspec.Struct, frozen=True):
 
     @staticmethod
     def decode(data: bytes) -> "StateRecord | None":
-        """Return the record in a file, or None if the file has none that can be read."""
         start = len(HEADER) + SEAL.size
         if not data.startswith(HEADER) or len(data) < start:
             return None

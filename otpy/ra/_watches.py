@@ -18,8 +18,6 @@ from otpy.terms.pid import Pid, Ref
 
 @dataclass(frozen=True, slots=True)
 class TimerDue:
-    """A timer of the machine, due at this time."""
-
     name: Any
     due: float
 
@@ -88,7 +86,6 @@ class Watches:
             self.update_timer(what)
 
     def down(self, ref: Ref, reason: Any) -> None:
-        """Make a command of the end of a process."""
         target = self.targets.pop(ref, None)
         if target is not None:
             try:
@@ -98,7 +95,6 @@ class Watches:
             self.propose("down", (target, reason))
 
     def due(self, timer: TimerDue) -> None:
-        """Make a command of a timer that has fired."""
         known = self.timers.get(timer.name)
         if known is not None and known[0] == timer.due:
             self.propose("timeout", (timer.name, timer.due))

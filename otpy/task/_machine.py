@@ -32,7 +32,6 @@ class StreamWindow:
         return self.ended and not self._inputs and not self._results
 
     def take(self, value: Any) -> int:
-        """Add an input in progress; return its position."""
         position = self._taken
         self._taken += 1
         self._inputs[position] = value

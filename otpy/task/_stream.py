@@ -152,8 +152,6 @@ class Failed:
 
 @dataclass(slots=True)
 class _Running:
-    """A running task: its position in the stream, and the result that it has sent."""
-
     position: int
     pid: Pid
     result: Done[Any] | None = None

@@ -201,7 +201,6 @@ class Via(DataClass, frozen=True):
 
 
 def check_via(name: Via) -> None:
-    """Raise ``NotAName`` unless ``name.module`` is a registry."""
     module = name.module
     if not (hasattr(module, "whereis_name") and hasattr(module, "register_name")):
         raise NotAName(

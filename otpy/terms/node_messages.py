@@ -19,7 +19,6 @@ class NodeMessage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     """The base class of the messages; each class has a tag of its own."""
 
     def to_tuple(self) -> tuple[Any, ...]:
-        """Return the tuple by which the message travels."""
         return (self.__struct_config__.tag, *astuple(self))
 
 

@@ -78,8 +78,6 @@ class MonitorSignal(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class DemonitorSignal(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Remove the monitor ``ref`` of ``sender``."""
-
     sender: Pid
     dest: Pid | At
     ref: Ref
@@ -160,8 +158,6 @@ class SpawnSignal(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class SpawnedSignal(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """The answer to a spawn: the pid, or the reason for the failure."""
-
     dest: Pid
     ref: Ref
     pid: Pid | None

@@ -202,7 +202,6 @@ def unwound(reason: Any) -> tuple[Any, str]:
 
 
 def _is_plain(error: Any) -> bool:
-    """Return whether the text of an exception is the str that it was created with."""
     args: Any = error.args
     return (
         type_of(error).__str__ is BaseException.__str__ and len(args) == 1 and type(args[0]) is str
@@ -431,7 +430,6 @@ def is_heavy(value: Any) -> bool:
 
 
 def _fields_of(kind: Any) -> tuple[str, ...]:
-    """Return the fields in the generated repr of a struct, dataclass or named tuple, else ()."""
     own = kind.__repr__
     if issubclass(kind, msgspec.Struct) and own is msgspec.Struct.__repr__:
         return tuple(kind.__struct_fields__)

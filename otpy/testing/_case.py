@@ -63,8 +63,6 @@ class Exited(Exception):
 
 
 class CaseProcess(Parking, TaskProcess):
-    """The process that a test runs as."""
-
     __slots__ = ("_wakeup_lock",)
     kind = "thread"
 

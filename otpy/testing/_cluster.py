@@ -550,7 +550,6 @@ class Cluster:
 
 
 def _take_cookie() -> str:
-    """Return a cookie that no open cluster has."""
     try:
         return FREE_COOKIES.pop()
     except IndexError:

@@ -60,7 +60,6 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
 
 
 def _measurement() -> Any:
-    """Return the ``Coverage`` object that measures this OS process, or None."""
     # Check the class, because the user's application may have a module of this name, too.
     kind: Any = getattr(sys.modules.get("coverage"), "Coverage", None)
     return kind.current() if hasattr(kind, "switch_context") else None

@@ -26,8 +26,6 @@ LOG_TIMEOUT = 1.0  # seconds for log handlers at the end
 
 
 class WitnessHandler(logging.Handler):
-    """A handler that shows the witness each warning and error of the log."""
-
     def emit(self, record_: logging.LogRecord, /) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
         try:
             record(LOGGED, level=record_.levelname, text=self.format(record_))
@@ -52,7 +50,6 @@ def start(module: str, file: str | None, name: str, min_nodes: int) -> None:
 
 
 def _end_with(top: Pid) -> None:
-    """End the OS process if the tree ends by itself. This is the body of a process."""
     node = current().node
     process.monitor(top)
     down: Down = process.receive(Down)

@@ -85,7 +85,6 @@ class Hosts(Cluster):
         self._managers: list[threading.Thread] = []
 
     def host(self, name: str) -> Host:
-        """Return the host with this letter, or with this node. Raises ``BadArgument``."""
         for host in self.all:
             if name in (host.letter, host.node):
                 return host

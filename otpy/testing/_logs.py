@@ -72,8 +72,6 @@ def listening(name: str, handler: logging.Handler, level: int) -> Generator[None
 
 
 class Log(logging.Handler):
-    """A handler that keeps the text of all records."""
-
     def __init__(self, level: int) -> None:
         super().__init__(level)
         self.setFormatter(logging.Formatter(FORMAT))

@@ -129,7 +129,6 @@ class Records:
         self._running: dict[str, Record] = {}
 
     def of(self, kind: str) -> list[Record]:
-        """Return the records of a kind, in the order in which they were written."""
         with self._lock:
             self._read()
             return list(self._by_kind.get(kind, ()))

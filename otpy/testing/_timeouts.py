@@ -12,7 +12,6 @@ class Timeouts:
     none_is_default = False  # whether ``timeout=None`` means these times
 
     def chosen(self, timeout: Any, default: float) -> float | None:
-        """Return the ``timeout`` of an assertion about messages, or its default."""
         is_default = timeout is CONFIGURED or (timeout is None and self.none_is_default)
         return default if is_default else timeout
 

@@ -251,7 +251,6 @@ class Clients(Traffic):
 
 
 def _names_of(kind: type[BaseException]) -> list[str]:
-    """Return the names that a ``Crash`` has for an exception class and its subclasses."""
     module = "" if kind.__module__ == "builtins" else f"{kind.__module__}."
     below = [name for one in kind.__subclasses__() for name in _names_of(one)]
     return [module + kind.__qualname__, *below]

@@ -183,7 +183,6 @@ def _through_nodes(name: str, node: str | None) -> Generator[RaftDatabase]:
 
 @contextmanager
 def _ledger_with(target: str, name: str, node: str | None) -> Generator[Requests]:
-    """Yield the requests to the first ledger that has an entry. Raises ``NoTarget``."""
     for options in crontabs(target):
         with _opened(options, node) as requests:
             if name in (requests.crontab or ()) or (_exists(requests) and requests.get(name)):

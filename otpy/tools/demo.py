@@ -119,7 +119,6 @@ class Demo:
         self.events.put({"event": "gone", "os_pid": child.pid})
 
     def send_command(self, name: str, command: str) -> None:
-        """Send a command to a node. Raises ``DemoFailed`` if the node has ended."""
         stdin = self.members[name].child.stdin
         assert stdin is not None
         try:
@@ -158,7 +157,6 @@ class Demo:
         return at
 
     def leaders(self, names: list[str]) -> set[str | None]:
-        """Return the pids that these nodes regard as the leader."""
         return {self.members[name].pid for name in names}
 
     def agreed(self, names: list[str]) -> bool:

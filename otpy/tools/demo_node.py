@@ -49,7 +49,6 @@ def watch(node: Node, done: threading.Event) -> None:
 
 
 def main(name: str, directory: str, cookie: str) -> None:
-    """Run the node ``name`` until its stdin ends."""
     sys.setswitchinterval(SWITCH_INTERVAL)
     done = threading.Event()
     with start_node(name, cookie=cookie, directory=directory) as node:

@@ -16,7 +16,6 @@ class BaseParser(argparse.ArgumentParser):
     words: tuple[str, ...] = ()
 
     def parse_known_args(self, args: Iterable[str] | None = None, namespace: Any = None) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
-        """Parse as ``argparse`` does, and remember the words."""
         if args is not None:
             args = self.words = tuple(args)
         return super().parse_known_args(args, namespace)

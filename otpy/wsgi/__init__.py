@@ -112,7 +112,6 @@ def tree_runs() -> bool:
 
 
 def _check_django_app() -> None:
-    """Raise if a Django project has the setting ``OTPY``, but not the app that reads it."""
     apps = getattr(sys.modules.get("django.apps"), "apps", None)
     if apps is None or not apps.ready or apps.is_installed("otpy.django"):
         return

@@ -97,7 +97,6 @@ class Host:
         return tree is not None and tree.top is not None
 
     def stop(self) -> None:
-        """Stop the tree and the node, and wait for that."""
         if os.getpid() == self.pid and self._thread.is_alive():
             self._stopping.set()
             self._thread.join(SPARE_TIME + (self.plan.shutdown if self._opened.is_set() else 0))

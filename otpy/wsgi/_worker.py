@@ -94,7 +94,6 @@ class Worker:
         config.set("post_worker_init", post_worker_init)
 
     def gunicorn_ready(self, worker: Any) -> None:
-        """Start the tree of the application that gunicorn has loaded."""
         if (plan := self._loaded) is not None and not self._is_hooked:
             self._is_hooked = True
             plan.is_server_stopping = lambda: not worker.alive

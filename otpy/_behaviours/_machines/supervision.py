@@ -154,8 +154,6 @@ Step = StopChild | StartChild | Pause | Wait | Shutdown
 
 
 class Restarts(msgspec.Struct):
-    """The children of one supervisor, in start order."""
-
     strategy: Strategy
     max_restarts: int
     max_seconds: float

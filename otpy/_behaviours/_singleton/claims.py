@@ -30,7 +30,6 @@ def leave(node: Node, top_supervisor: Pid, when: Callable[[], bool] = lambda: Tr
 
 
 def is_leaving(proc: Process) -> bool:
-    """Return whether a process belongs to a node or a tree that drains or stops."""
     node = proc.node
     if node.readiness.phase in ("draining", "stopping"):
         return True

@@ -142,7 +142,6 @@ def _timed_out(me: Process, called: tuple[Any, ...], timeout: float | None, why:
 
 
 def note_timeout(me: Process, dest: Any, server: Any, request: Any, timeout: float | None) -> None:
-    """Count a call to ``dest`` that has timed out, and emit ``call_timed_out``."""
     node = me.node
     target = node.procs.get(dest) if isinstance(dest, Pid) else None
     kind = None if target is None else class_of(target)

@@ -25,7 +25,6 @@ MAX_DEPTH = 100  # levels of a tree; names that have passed to other processes c
 
 
 def is_cluster_wide(name: Any) -> bool:
-    """Return whether one process in the whole cluster should have this name."""
     if isinstance(name, Via):
         scope = getattr(name.module, "scope", "node")
         return scope == "cluster" or hasattr(name.module, "_otpy_spans_nodes")

@@ -29,8 +29,6 @@ LONGEST_INTERVAL = 3600.0  # seconds
 
 
 class TickLease(Protocol):
-    """The lease for all ticks in one term of a name."""
-
     def term_for(self, ticker: "Ticker") -> Term | None:
         """Return the term for a tick. If there is none, ``ticker.resume`` will be called."""
 

@@ -27,7 +27,6 @@ def has_written_backoff(node: Node, spec: ChildSpec) -> bool:
 
 
 def _class_with_backoff(spec: ChildSpec) -> type[ChildClass] | None:
-    """Return the child's class if the child's ``backoff`` is the option of that class."""
     cls: Any = spec.code[0] if is_tuple(spec.code) and spec.code else None
     if issubclass(type_of(cls), type) and issubclass(cls, ChildClass):
         found: type[ChildClass] = cls

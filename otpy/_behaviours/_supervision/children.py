@@ -291,7 +291,6 @@ def _emit(node: Node, event: str, parts: tuple[Any, ...], is_frequent: bool) -> 
 
 
 def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None:
-    """Count the start of a child of the supervisor ``me``, and emit ``child_started``."""
     node = me.node
     again = child.starts > 0
     child.starts += 1
@@ -362,7 +361,6 @@ def note_surrender(child: Child, ended: Pid | None, state: Restarts | Dynamic) -
 
 
 def reports_as(me: Process) -> str | None:
-    """Return the name of the supervisor on whose behalf a process supervises."""
     return None if (server := own_server(me)) is None else server._otpy_reports_as
 
 
@@ -530,7 +528,6 @@ def ended_badly(child: Child, reason: Any) -> bool:
 
 
 def start_error(reason: Any) -> StartError:
-    """Return the error that ``start_child`` raises for a failed start."""
     match reason:
         case (str("already_started"), Pid() as pid):
             return AlreadyStarted(pid)

@@ -30,8 +30,6 @@ CHECK_INTERVAL = 0.02  # seconds between two checks of children that are in the 
 
 
 class StopLimits:
-    """The limits of the children that a supervisor begins to stop now."""
-
     def __init__(self, me: Process) -> None:
         self.pid, self.node, self.deadline = me.pid, me.node, me.node.deadline
         self.began = me.node.clock.now()

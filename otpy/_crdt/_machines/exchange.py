@@ -268,7 +268,6 @@ class Exchange:
             self.unanswered.setdefault(node, now)
 
     def nobody_on(self, node: str) -> None:
-        """Note that a node that was greeted has no replica."""
         self.unanswered.pop(node, None)
 
     def is_synced(self) -> bool:
@@ -280,7 +279,6 @@ class Exchange:
         return not self.unanswered and all(peer.synced for peer in list(self.peers.values()))
 
     def is_behind(self) -> bool:
-        """Return whether a peer has seen an event that this replica has not."""
         return not all(self._has_seen(peer.latest) for peer in self.peers.values())
 
     def newcomers(self) -> set[Pid]:

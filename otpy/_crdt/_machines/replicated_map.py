@@ -94,7 +94,6 @@ class Log:
             self.removed = 0
 
     def after(self, number: int) -> list[Key]:
-        """Return the keys of the events with a higher number."""
         found: list[Key] = []
         for event in reversed(self.events):
             if event <= number:
@@ -118,7 +117,6 @@ class ReplicatedMap:
     # Reading and writing.
 
     def versions(self, key: Key) -> list[Version]:
-        """Return the versions of a key that have a value."""
         return [one for one in self.entries.get(key, ()) if one.value is not DELETED]
 
     def put(self, key: Key, value: Any) -> None:
@@ -168,7 +166,6 @@ class ReplicatedMap:
     # Exchanging.
 
     def seen(self, replica: Pid) -> int:
-        """Return the number of the latest event of a replica that this one has seen."""
         return self.vector.get(replica) or self.dropped.get(replica, 0)
 
     def own_changes(self, after: int) -> Changes | None:
@@ -180,7 +177,6 @@ class ReplicatedMap:
         return Changes(dict(self.vector), {self.me: after}, entries)
 
     def changes_since(self, seen: Vector) -> Changes | None:
-        """Return what a replica lacks that has seen ``seen``, or None if it lacks nothing."""
         lacking = [one for one, number in self.vector.items() if seen.get(one, 0) < number]
         if not lacking:
             return None

@@ -14,8 +14,6 @@ import msgspec
 
 
 class Named(msgspec.Struct, frozen=True, array_like=True):
-    """The name of a node and its base name."""
-
     name: str
     base_name: str
 

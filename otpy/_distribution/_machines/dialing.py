@@ -66,7 +66,6 @@ class AutoConnecting(msgspec.Struct):
         self.asked.pop(name, None)
 
     def down(self, name: str) -> None:
-        """Handle the end of a session that was up."""
         self.asked.pop(name, None)
         if self.how == "once":
             self.barred[name] = None
@@ -91,7 +90,6 @@ class Entry(DataClass, frozen=True):
 
 
 def tcp(host: str, port: int) -> str:
-    """Return the address of a port, with brackets around an IPv6 host."""
     host = bare(host)
     return f"tcp://[{host}]:{port}" if ":" in host else f"tcp://{host}:{port}"
 
@@ -105,7 +103,6 @@ def bare(host: str) -> str:
 
 
 def parsed_address(host: str) -> IPv4Address | IPv6Address | None:
-    """Return the IP address that a host is, or None if the host is a name."""
     try:
         return ip_address(host)
     except ValueError:
@@ -113,13 +110,11 @@ def parsed_address(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def check_port(what: str, port: object, least: int = 1) -> None:
-    """Raise ``BadArgument`` unless ``port`` is the number of a port, and at least ``least``."""
     if not is_whole(port, least) or port > MAX_PORT:
         raise BadArgument(f"{what}={shown(port)}; expected an int from {least} to {MAX_PORT}")
 
 
 def wrong(entry: object) -> str | None:
-    """Return why an entry is not valid, or None if it is."""
     if not isinstance(entry, Entry):
         return f"{shown(entry):.80} is no Entry"
     if not is_node_name(entry.name):
@@ -149,8 +144,6 @@ class Left(msgspec.Struct):
 
 
 class Dialing(msgspec.Struct):
-    """The nodes that a node dials; ``me`` is its own name."""
-
     me: str
     draining: bool = False
     incarnations: dict[str, Creation] = msgspec.field(default_factory=dict[str, Creation])

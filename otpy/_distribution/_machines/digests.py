@@ -45,8 +45,6 @@ class Question(msgspec.Struct):
 
 
 class Digests(msgspec.Struct):
-    """The views that one node knows."""
-
     own: int | None = None  # the digest of the view that this node has announced
     names: dict[int, str] = {}  # those of that view, by hash
     tables: dict[int, Table] = {}  # by digest

@@ -26,8 +26,6 @@ MAX_SILENT = 32
 
 
 class HandshakeQueue(msgspec.Struct):
-    """The dials of one node; ``limit`` is the number of places."""
-
     limit: int
     under_way: dict[str, None] = {}
     first: dict[str, None] = {}  # waiting, and never dialed before

@@ -102,7 +102,6 @@ class SendQueue[T]:
         return False
 
     def pop(self) -> T:
-        """Remove and return the next small item."""
         self.popped += 1
         return self.queue.popleft()
 

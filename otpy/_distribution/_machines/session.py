@@ -17,8 +17,6 @@ Frame = bytes | memoryview
 
 
 class Up(msgspec.Struct):
-    """The session begins."""
-
     peer: Creation
 
 
@@ -51,7 +49,6 @@ class Session(msgspec.Struct):
 
     @property
     def up(self) -> bool:
-        """True if messages can be sent."""
         return self.acked and self.in_id is not None and not self.ended
 
     def hello(self, in_id: bytes, peer: Creation, now: float) -> list[Effect]:
@@ -92,7 +89,6 @@ class Session(msgspec.Struct):
         return [Deliver(data)]
 
     def tick(self, in_id: bytes, now: float) -> None:
-        """Record a sign of life of the peer."""
         if in_id == self.in_id:
             self.heard = now
 

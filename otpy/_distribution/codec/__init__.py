@@ -145,7 +145,6 @@ def encode_apart(value: Any) -> list[Buffer]:
 
 
 def shares_objects(value: Any) -> bool:
-    """Return whether a value holds a mutable object in several places."""
     return bool(Search(value, immutable=False).shared)
 
 

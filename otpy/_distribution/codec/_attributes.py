@@ -42,7 +42,6 @@ class Carried(dict[int, Entry]):
     next_sweep = FIRST_SWEEP
 
     def add(self, instance: object, name: str, value: Any) -> None:
-        """Keep a field for as long as the instance is in use."""
         self.setdefault(id(instance), (instance, {}))[1][name] = value
         if len(self) >= self.next_sweep:
             self._sweep()

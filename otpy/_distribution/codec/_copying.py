@@ -55,7 +55,6 @@ def copied_template(value: Any, owners: Sequence[object]) -> tuple[Any, dict[int
 
 
 def is_named_instance(value: Any, module: str) -> bool:
-    """Return whether a data class, its module or ``module`` has this instance as an attribute."""
     kind = type_of(value)
     if kind in OWN_TYPES or layout_of(kind) is None:
         return False

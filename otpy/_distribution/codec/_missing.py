@@ -22,7 +22,6 @@ class Missing(Gap):
         return self
 
     def of_container(self) -> "Missing":
-        """Return the stand-in for a value that contains this one."""
         return Missing(self.why)
 
 

@@ -67,8 +67,6 @@ read = msgspec.msgpack.Decoder().decode
 
 
 class Form(enum.Enum):
-    """The ways to encode a value."""
-
     MESSAGE = "fields by name"
     STORED = "fields by name, with their defaults"
     HASHED = "as STORED, but in short slices; ids and digests depend on these bytes for good"
@@ -102,7 +100,6 @@ def why_unreadable(error: BaseException) -> str:
 
 
 def array_head(count: int) -> bytes:
-    """The MessagePack header of an array of ``count`` items."""
     if count < 16:
         return bytes((0x90 | count,))
     if count < 1 << 16:

@@ -157,7 +157,6 @@ class Layout:
         return NEWER + names if self.newer else names
 
     def hashed(self) -> Literal["fields", "identity", "never"]:
-        """Return what the hash of an instance depends on."""
         function: Any = self.kind.__hash__
         return (
             "never" if function is None else "identity" if function is object.__hash__ else "fields"
@@ -239,8 +238,6 @@ class ErrorLayout(Layout):
 
 
 class TupleLayout(Layout):
-    """The fields of a NamedTuple."""
-
     can_be_blank = False
 
     def reader(self) -> Callable[[Any], Sequence[Any]]:
@@ -254,8 +251,6 @@ class TupleLayout(Layout):
 
 
 class StructLayout(Layout):
-    """The fields of a msgspec Struct."""
-
     def __init__(self, kind: type[Any]) -> None:
         names: tuple[str, ...] = kind.__struct_fields__
         defaults = {
@@ -300,8 +295,6 @@ def _is_factory(default: Any) -> bool:
 
 
 class AttrsLayout(Layout):
-    """The fields of an attrs class."""
-
     released = False
 
     def __init__(self, kind: type[Any]) -> None:
@@ -483,7 +476,6 @@ def _dataclass_layout(kind: type[Any]) -> Layout:
 
 
 def new_layout(kind: type[Any]) -> Layout | None:
-    """Return the layout of a data class; None for any other class."""
     if issubclass(kind, msgspec.Struct):
         return StructLayout(kind)
     named: Any = getattr(kind, "_fields", None)

@@ -157,7 +157,6 @@ class Plan:
         return attribute_or_default
 
     def _position_of(self, name: str) -> int | None:
-        """Return the position of a written field, by any name that it has or had."""
         former = (at for at, names in enumerate(self._written) if name in names)
         return self.taken.get(name, next(former, None))
 

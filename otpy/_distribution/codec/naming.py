@@ -23,7 +23,6 @@ _renamed: dict[str, tuple[str, str]] = {}  # by former name: module and qualname
 
 
 def is_named(value: Any) -> bool:
-    """Return whether a value is a class, a function or a class method, which travel by name."""
     if isinstance(value, types.MethodType):
         return isinstance(value.__self__, type)
     return isinstance(value, _FUNCTIONS)

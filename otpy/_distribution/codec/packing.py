@@ -210,7 +210,6 @@ class Packing:
         return inner.get()
 
     def spend(self, count: int) -> None:
-        """Count the items of a slice, and end the step if there have been enough."""
         self.sliced += count
         if self.sliced >= ITEMS_PER_STEP:
             self.flush()
@@ -584,7 +583,6 @@ def _put_attributes(
 
 
 def _is_made_by_setter(layout: Layout, owner: Any, name: str) -> bool:
-    """Return whether the reader gets an attribute anyway, from the setter of a field."""
     setters = layout.attributes.setters
     return bool(setters) and name in layout.set_by_setters(lambda field: getattr(owner, field))
 

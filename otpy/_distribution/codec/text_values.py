@@ -68,7 +68,6 @@ FROM_TEXT = {name: parse for name, _, parse in TEXTS.values()}
 
 
 def text_items(value: Any, kind: type) -> list[Any]:
-    """The items of a ``TEXT`` for a value of one of the classes in ``TEXTS``."""
     name, show, _ = TEXTS[kind]
     more = _offset(value) if name in ("datetime", "time") else []
     return [name, show(value), *more]

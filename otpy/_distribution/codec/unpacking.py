@@ -51,8 +51,6 @@ _MAPPINGS = (dict, *COLLECTIONS.values())
 
 
 class Unpacking:
-    """The state of reading one value."""
-
     parts: Sequence[bytes] = ()  # the buffers that were sent beside the value
     shared = False  # true on a thread that must not run code of users' classes
     exact = False  # true if unknown fields must have their defaults
@@ -79,7 +77,6 @@ class Unpacking:
         return tuple(items) if tag == TUPLE else BUILDERS[tag](self, items)
 
     def whole(self, value: Any) -> Any:
-        """Return a value that has been unpacked. Raises ``DecodeError`` if a part is missing."""
         if self.missing and (missing := missing_in([value])) is not None:
             raise DecodeError(missing.why)
         return value
@@ -125,7 +122,6 @@ class Unpacking:
             return failure.written_as(tags.RECORD, shape, *values) if is_by_name else failure
 
     def _readable(self, plan: Plan, values: Sequence[Any]) -> dict[str, Any]:
-        """Return the written attributes."""
         layout, written, found = plan.layout, values[-1], dict[str, Any]()
         unread: dict[str, Any] = {}
         if type_of(written) is list:

@@ -73,7 +73,6 @@ register_at_fork(after_in_child=_forked)
 
 
 def outwards(term: "Term | None") -> Iterator["Term"]:
-    """Yield a term and the terms that enclose it, the innermost first."""
     while term is not None:
         yield term
         term = term.outer

@@ -173,7 +173,6 @@ def package_of_process(proc: "Process") -> str:
 
 
 def is_own(frame: FrameType, package: str) -> bool:
-    """Return whether the frame runs the user's own code; ``package`` is that of the process."""
     path = frame.f_code.co_filename
     if path.startswith("<") and not path.startswith("<frozen "):
         # Generated code, such as a dataclass's __init__: use its module's file. A prompt has none.

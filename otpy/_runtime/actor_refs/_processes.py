@@ -40,7 +40,6 @@ NO_REQUEST = (
 
 
 def ref_of(proc: Process) -> "pykka.ActorRef[Any]":
-    """Return the reference of a process. A Pykka actor's process has one from its start."""
     if proc.actor_ref is None:
         with proc.node.lock:
             if proc.actor_ref is None:
@@ -155,8 +154,6 @@ class Inbox:
 
 
 class Stopped(threading.Event):
-    """The ``actor_stopped`` event of a process, set when it has ended."""
-
     def __init__(self, node: "Node", pid: Pid) -> None:
         super().__init__()
         self._node = node

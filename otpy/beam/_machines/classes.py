@@ -74,7 +74,6 @@ class Form:
 
 
 def _fields(kind: Any) -> tuple[tuple[str, ...], frozenset[str]]:
-    """Return the fields of a data class, and those that have no default."""
     if is_dataclass(kind):
         import dataclasses  # takes long; here the program has done it
 
@@ -193,7 +192,6 @@ def _is_generated(kind: type[Any]) -> bool:
 
 
 def form_of(kind: type[Any]) -> Form | None:
-    """Return the form of a class; None if it has none. A subclass needs its own."""
     found: Form | None = vars(kind).get(_FORM)
     return found
 
@@ -212,7 +210,6 @@ def struct_of(found: dict[Any, Any]) -> Any:
 
 
 def names_form(annotation: Any) -> bool:
-    """Return whether an annotation names a class with a form, alone or in a union."""
     if get_origin(annotation) is Union:
         return any(map(names_form, get_args(annotation)))
     return isinstance(annotation, type) and form_of(annotation) is not None

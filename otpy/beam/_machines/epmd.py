@@ -32,8 +32,6 @@ class Registered:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The port of a registered node, and whether it is a node of otpy."""
-
     port: int
     otpy: bool
 

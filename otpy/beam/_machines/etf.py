@@ -174,7 +174,6 @@ class Codec:
     # Decoding.
 
     def decode(self, data: bytes) -> Any:
-        """Return the value of one term. Raises ``BadTerm``, also if bytes follow the term."""
         value, end = self.decode_at(data, 0)
         if end != len(data):
             raise BadTerm(f"{len(data) - end} bytes after the term")
@@ -652,7 +651,6 @@ class Codec:
         return term
 
     def identifier(self, value: Pid | Ref) -> bytes:
-        """Return the term of a pid or reference, without the version byte."""
         known = self._written.get(value)
         if known is not None:
             return known
@@ -731,7 +729,6 @@ def _creation_of(number: int, first: int) -> int:
 
 
 def _is_of(value: Pid | Ref, made: Creation) -> bool:
-    """Return whether a pid or reference belongs to this incarnation of a node."""
     return (value.started, value.node, value.bits) == (made.started, made.node, made.bits)
 
 

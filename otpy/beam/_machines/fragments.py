@@ -65,8 +65,6 @@ def _fragments(content: memoryview, number: int) -> Iterator[bytes]:
 
 @dataclass(slots=True)
 class Partial:
-    """A frame of which some fragments have arrived."""
-
     parts: list[bytes]
     size: int
     left: int  # fragments to come
@@ -83,8 +81,6 @@ class Partial:
 
 
 class Assembly:
-    """The frames that arrive in fragments on one connection."""
-
     def __init__(self, most: int) -> None:
         self._most = most  # bytes of a frame
         self.room = max(UNFINISHED_FRAMES * most, LEAST_UNFINISHED)  # bytes of all frames

@@ -141,8 +141,6 @@ Verdict = Accepted | Yielded | Refused
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The messages to send now, and the verdict that ends the handshake."""
-
     send: tuple[bytes, ...] = ()
     verdict: Verdict | None = None
 
@@ -224,8 +222,6 @@ class Side:
 
 
 class Dialing(Side):
-    """The side that has opened the connection, to the node ``peer``."""
-
     def __init__(self, here: Here, peer: str, challenge: int, standing: Ask) -> None:
         super().__init__(here, challenge, standing)
         self._name = peer
@@ -271,8 +267,6 @@ class Dialing(Side):
 
 
 class Answering(Side):
-    """The side that another node has dialed."""
-
     def __init__(self, here: Here, challenge: int, standing: Ask) -> None:
         super().__init__(here, challenge, standing)
         self._expect(b"N", self._on_hello)

@@ -104,8 +104,6 @@ Effects = list[Effect]
 
 
 class BeamNames:
-    """The claims of the processes of one node."""
-
     def __init__(self) -> None:
         self.claims: dict[Name, Claim] = {}
         self.faces: dict[Pid, Claim] = {}

@@ -132,7 +132,6 @@ def _entry(peer: Pid, group: Any) -> Entry | None:
 
 
 def _numbers(peer: Pid, pids: Any) -> list[int]:
-    """Return the numbers of one pid or a list; members are always on the node of their ``pg``."""
     listed = pids if is_list(pids) else [pids]
     return [
         pid.number

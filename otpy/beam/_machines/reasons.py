@@ -135,7 +135,6 @@ def _crash(error: Any, stacktrace: list[Any]) -> Crash:
 
 
 def _line(frame: Any) -> str:
-    """Return the text of a frame, as Elixir prints it."""
     try:
         match frame:
             case (module, function, arity, [*place]):

@@ -30,7 +30,6 @@ class Question:
         return call_frames(self._me, self._to, self._ref, CALL, (*function, Atom("user")))
 
     def end(self) -> list[Frame]:
-        """Return the frame that ends the monitor of the server."""
         return [((DEMONITOR, self._me, REX, self._ref),)]
 
     def answered(self, control: Any, body: Any) -> int | None:

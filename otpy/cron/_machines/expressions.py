@@ -217,7 +217,6 @@ class Expression:
         return None
 
     def _day_from(self, day: date) -> date | None:
-        """Return the first matching day, from ``day`` on."""
         year, month, first = day.year, day.month, day.day
         while year <= LAST_YEAR:
             if month in self.months:
@@ -247,7 +246,6 @@ class Expression:
         return _matching_days(self.month_days, self.week_days, self.both_days, year, month)
 
     def explain(self) -> str:
-        """Return the meaning in words."""
         if len(self.hours) * len(self.minutes) * len(self.seconds) <= 6:
             times = [
                 f"{hour:02}:{minute:02}" + (f":{second:02}" if self.seconds != (0,) else "")

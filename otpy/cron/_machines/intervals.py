@@ -45,7 +45,6 @@ class Interval:
         return self.start, self.step
 
     def next_after(self, after: datetime, zone: tzinfo = UTC) -> datetime | None:
-        """Return the first run later than ``after``, or None."""
         if after < self.start:
             return self.start
         if self.step is None:
@@ -139,7 +138,6 @@ def _read_time(text: str) -> datetime:
 
 
 def _checked_time(at: datetime) -> datetime:
-    """Return a time in UTC, rounded up to a second."""
     if at.utcoffset() is None:
         raise BadExpression(
             f"the time {at.isoformat()} has no time zone, so nodes could disagree about it; "

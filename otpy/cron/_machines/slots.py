@@ -220,7 +220,6 @@ class Terms:
 
     @property
     def skips_overdue(self) -> bool:
-        """True if late slots yield to fresh ones."""
         return self.overlap == "skip" and self.grace is not None
 
 

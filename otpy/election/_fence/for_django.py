@@ -74,7 +74,6 @@ class DjangoGuard(Guard):
 
 
 def _guard(database: Any) -> DjangoGuard | None:
-    """Return the guard for a connection, or None if the calling code needs none."""
     insists = database.alias in INSISTED
     if database.connection is None or not (insists or database.vendor == "postgresql"):
         return None

@@ -150,8 +150,6 @@ def _info_of(pooled: Any) -> dict[str, Any] | None:
 
 
 class EngineGuard(Guard):
-    """The fence for a connection from an engine's pool."""
-
     def __init__(self, fence: DialectFence, pooled: Any, transaction: Transaction) -> None:
         super().__init__(pooled.driver_connection, transaction, fence.dialect.name, fence.insists)
         self.dialect = fence.dialect

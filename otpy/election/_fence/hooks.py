@@ -150,7 +150,6 @@ def _callback(callback: Any) -> Any:
 
 
 def _for_os_process(job: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a job that works for the caller's terms in another OS process, or else ``job``."""
     marks = origins.with_terms(leases.marks_of)
     return partial(_run_copied, marks, job) if marks else job
 

@@ -59,7 +59,6 @@ _SERVERS: dict[int, tuple[Any, int | None]] = {}
 
 
 def server_at(url: Any) -> int:
-    """Return the value of ``Place.server`` for a URL."""
     server = hash(url_key(url))
     _SERVERS.setdefault(server, (url, None))
     return server

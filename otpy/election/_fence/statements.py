@@ -20,7 +20,6 @@ SETS_MODE_FIRST = re.compile(
 
 
 def text_of(statement: Any) -> str:
-    """Return the SQL of a string, of bytes, or of an object of ``psycopg.sql``."""
     if isinstance(statement, str):
         return statement
     if isinstance(statement, bytes):
@@ -65,5 +64,4 @@ def sets_mode_first(text: str) -> bool:
 
 
 def _bare(text: str) -> str:
-    """Return a statement without its comments and strings."""
     return COMMENT_OR_STRING.sub(" ", text)

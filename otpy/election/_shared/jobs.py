@@ -48,8 +48,6 @@ class Request(Question):
 
 @dataclass(eq=False, slots=True)
 class Job:
-    """The requests that a connection runs at once."""
-
     requests: list[Request]
     is_renewal: bool = False
     not_before: float = 0.0

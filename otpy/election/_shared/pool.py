@@ -152,7 +152,6 @@ class Pool(Service):
         return len(others) >= CONNECTIONS - 1
 
     def _connect(self, job: Job, now: float) -> None:
-        """Have a further connection opened for a job, if the pool may."""
         unconnected = [one for one in self.workers.values() if not one.is_connected]
         if now < self.connect_at or any(one.is_busy for one in unconnected):
             return

@@ -55,7 +55,6 @@ class Service(ABC):
         self.node.delivery.put_message(question.caller, Result(question, value))
 
     def run(self, key: Hashable, first_user: Pid) -> None:
-        """Serve until the last user has ended."""
         process.flag(trap_exit=True)
         self._add_user(first_user)
         try:

@@ -25,8 +25,6 @@ BUSY_PAUSE = 0.05  # seconds until a candidate asks again after its request has 
 
 
 class SharedStore[L: Link](Store[int]):
-    """The requests of one candidate; its session is the token."""
-
     _otpy_needs_thread = False
 
     def __init__(
@@ -132,7 +130,6 @@ def warn_of_risks(risks: Sequence[str], server: str) -> None:
 
 
 def check_format(comment: str) -> None:
-    """Raise ``StoreRefused`` if the table's comment names a later format."""
     stated = re.match(r"otpy elections (\d+)", comment)
     if stated and int(stated[1]) > FORMAT:
         raise StoreRefused(

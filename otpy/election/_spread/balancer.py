@@ -40,8 +40,6 @@ IGNORING_TIME = 300.0
 
 
 class Elector(Protocol):
-    """What a balancer needs of an elector."""
-
     name: str
 
     def may_lead(self) -> bool: ...

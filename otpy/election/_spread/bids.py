@@ -13,7 +13,6 @@ PLANNED = 0  # the token of a bid that is not firm
 
 
 def check_spread(what: str, name: str, spread: bool) -> bool:
-    """Return the option ``spread``. Raises ``BadArgument``."""
     check_flag(f"{what}: spread", spread)
     if spread and len(name.encode()) > (longest := LONGEST_NAME - len(PREFIX)):
         raise BadArgument(f"{what}: with spread=True, a name may have at most {longest} bytes")

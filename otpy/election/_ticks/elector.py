@@ -72,8 +72,6 @@ class TickTerm(ElectedTerm):
 
 
 class TickElector(Elector):
-    """Holds the lease, and resumes the ticks that wait for it."""
-
     def __init__(self, name_term: NameTerm) -> None:
         holder = name_term.holder
         super().__init__(holder.pid, Options(election_of(holder.node, name_term.name)), None)

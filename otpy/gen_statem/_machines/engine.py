@@ -117,8 +117,6 @@ class CancelTimer:
 
 @dataclass(slots=True)
 class Terminate:
-    """End the process with ``reason``."""
-
     reason: Any
 
 
@@ -172,7 +170,6 @@ class Statem:
     # Events.
 
     def start(self, actions: Any, now: float) -> list[Effect]:
-        """Start after ``init`` succeeded with these actions."""
         self.current = Event(Internal(), "init_state")
         self._begin()
         return self._take(KeepStateAndData(actions), now, starting=True)
@@ -183,7 +180,6 @@ class Statem:
         return [Invoke(event)]
 
     def fired(self, type_: TimeoutType, number: int) -> Event | None:
-        """Return the event of a timer that fired, or None if it was cancelled or restarted."""
         timer = self.timers.get(type_)
         if timer is None or timer.number != number:
             return None
@@ -235,7 +231,6 @@ class Statem:
         return effects
 
     def _change(self, result: Any) -> bool:
-        """Take over state and data; return whether the state is entered."""
         going: Any = result  # some type checkers narrow ``result`` too far after an isinstance
         if not isinstance(result, RESULTS):
             raise Bad("bad_return_from_state_function", result)
@@ -383,7 +378,6 @@ def _is_time(action: SetStateTimeout | SetEventTimeout | SetTimeout) -> bool:
 
 
 def _type_of(action: Any) -> TimeoutType | None:
-    """Return the type of an action's timeout, or None if its name is not hashable."""
     if isinstance(action, ABOUT_STATE):
         return STATE_TIMEOUT
     if isinstance(action, ABOUT_EVENTS):

@@ -79,8 +79,6 @@ class Drop(msgspec.Struct):
 
 
 class Send(msgspec.Struct):
-    """Send a message to the lease server of a node, which may be this node."""
-
     node: str
     message: ToGranter | ToCandidate
 

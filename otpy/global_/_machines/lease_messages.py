@@ -142,7 +142,6 @@ _CONVERTERS = {kind: converter(kind) for kind in get_args(ToGranter | ToCandidat
 
 
 def read(message: Any) -> ToGranter | ToCandidate | None:
-    """Return a message with its parts checked, or None if it is not valid."""
     if not isinstance(message, ToGranter | ToCandidate) or not is_hashable(message.name):
         return None
     convert = _CONVERTERS.get(type(message))

@@ -471,7 +471,6 @@ class Names(msgspec.Struct):
         return self._send(owner, Grant(request, True, ()))
 
     def _others(self, registration: Registration) -> Pids:
-        """Return the claims that prevent this one."""
         if registration.force:
             return ()
         claims = self.table.get(registration.name, {})

@@ -50,10 +50,8 @@ _MARK = pack((*MARK, b""))[:-2]
 
 
 def marked(data: bytes) -> bytes:
-    """Return data with the mark of format 2."""
     return pack((*MARK, data))
 
 
 def unmarked(data: bytes) -> bytes | None:
-    """Return what ``marked`` was given, or None for data without the mark."""
     return _marked.decode(data)[2] if data.startswith(_MARK) else None

@@ -52,7 +52,6 @@ class Digest(msgspec.Struct, frozen=True, array_like=True):
 
 
 def unconfirmed_in_all(states: Iterable[Unconfirmed]) -> Unconfirmed:
-    """Return what remains unconfirmed in states that are equal."""
     first, *others = states
     return {
         code: min([index, *(one[code] for one in others)])
@@ -71,7 +70,6 @@ class Comparison:
         self.digests: dict[str, Digest] = {}
 
     def precedes(self, digest: Digest) -> bool:
-        """Return whether a digest belongs to a later round."""
         return (digest.index, digest.round) > (self.index, self.round)
 
     def add(self, member: str, digest: Digest) -> None:
@@ -106,7 +104,6 @@ class Comparison:
         return not leaders.checked and equal < min(majority, len(self.digests))
 
     def agree(self, members: Collection[str]) -> bool:
-        """Return whether all members have sent a digest, and have one state."""
         contents = {one.content for one in self.digests.values()}
         return len(contents) == 1 and self.digests.keys() >= set(members)
 
@@ -121,7 +118,6 @@ class Comparison:
         return best.get(leader or "") or next(iter(best.values()), None)
 
     def _best(self, suspects: bool) -> dict[str, Digest]:
-        """Return the digests of the states whose last unconfirmed command is the oldest."""
         counted = {name: one for name, one in self.digests.items() if suspects or not one.suspect}
         last: dict[bytes, int] = {}
         for content in {one.content for one in counted.values()}:

@@ -36,8 +36,6 @@ class Allowance:
 
 
 class DigestPace:
-    """The allowances of one member, and the kinds of commands that it has applied."""
-
     __slots__ = ("for_new_kinds", "kinds", "regular")
 
     def __init__(self) -> None:
@@ -45,7 +43,6 @@ class DigestPace:
         self.kinds: defaultdict[type, set[int]] = defaultdict(set)  # the hashes of their names
 
     def allowance_for(self, command: Any, is_last: bool, now: float) -> Allowance | None:
-        """Return the allowance that pays for a digest after a command, or None if none does."""
         if self._is_new(command) and now >= self.for_new_kinds.available_at:
             return self.for_new_kinds
         return self.regular if is_last and now >= self.regular.available_at else None

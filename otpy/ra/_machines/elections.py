@@ -150,7 +150,6 @@ class Elections(State):
             self.stand(handed_over=True)
 
     def notify_removed(self, sender: str) -> bool:
-        """Notify a member that was removed, if this leader knows that for sure."""
         if self.role != "leader" or sender in self.members.names:
             return False
         began = self.log.memberships[-1][0]

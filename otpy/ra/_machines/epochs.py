@@ -42,10 +42,8 @@ def lineage(uid: str) -> str:
 
 
 def epoch_of(uid: str) -> int:
-    """Return the epoch in a uid, which is 0 until the first recovery."""
     return int(uid.partition("/")[2] or 0)
 
 
 def supersedes(uid: str, other: str) -> bool:
-    """Return whether a uid is that of a later epoch of the same cluster."""
     return lineage(uid) == lineage(other) and epoch_of(uid) > epoch_of(other)

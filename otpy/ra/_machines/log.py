@@ -49,7 +49,6 @@ class Log:
         return self.entries[-1][0] if self.entries else self.base_term
 
     def term(self, index: int) -> int | None:
-        """Return the term of an entry, or None if the log does not have it."""
         at = index - self.base - 1
         if at == -1:
             return self.base_term
@@ -79,7 +78,6 @@ class Log:
         self.last += len(entries)
 
     def cut(self, first: int) -> None:
-        """Remove the entries from ``first`` on, and the memberships that began there."""
         del self.entries[first - self.base - 1 :]
         self.last = first - 1
         while self.memberships[-1][0] >= first:

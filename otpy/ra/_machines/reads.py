@@ -27,7 +27,6 @@ class Reads(Replication):
         return max(self.commit, self.first)
 
     def confirmed(self) -> int:
-        """Return the latest round that a majority has answered."""
         members = self.members
         rounds = [
             self.round if name == self.me else self.peers[name].round for name in members.voters

@@ -78,7 +78,6 @@ class Results:
             self.proposals.append((kind, body))
 
     def note_loaded(self, index: int) -> None:
-        """Note that a snapshot has replaced the state."""
         self.verdicts.received = max(self.verdicts.received, index)
         self.verdicts.failed = {at: why for at, why in self.verdicts.failed.items() if at > index}
         self.loaded, self.held = index, None

@@ -141,15 +141,11 @@ class Write(msgspec.Struct):
 
 
 class Apply(msgspec.Struct):
-    """Apply these entries, the first of which has the index ``first``."""
-
     first: int
     entries: list[Entry]
 
 
 class Load(msgspec.Struct):
-    """Replace the state by that of a snapshot."""
-
     snapshot: Snapshot
 
 
@@ -181,8 +177,6 @@ class Done(msgspec.Struct):
 
 
 class RoleChanged(msgspec.Struct):
-    """The member's role, its term or the leader that it knows has changed."""
-
     role: Role
     term: int
     leader: str | None
@@ -339,7 +333,6 @@ class State:
         return self.log.members
 
     def committed_members(self) -> Membership:
-        """Return the latest membership that the member knows to be committed."""
         return self.log.members_at(max(self.commit, self.born.index))
 
     def others(self) -> list[str]:
@@ -389,7 +382,6 @@ class State:
             self.wait_for_leader()
 
     def append(self, entries: Sequence[Entry]) -> int:
-        """Add entries to the own log; return the index of the first."""
         first = self.log.last + 1
         self.log.append(entries)
         self._changed_from(first)
@@ -460,7 +452,6 @@ class State:
             self.promises = []
 
     def report(self) -> None:
-        """Report a change of role, and hand committed entries over."""
         now = (self.role, self.term, self.leader)
         if now != self.reported:
             self.reported = now

@@ -114,8 +114,6 @@ class Monitor(msgspec.Struct, frozen=True):
 
 
 class Demonitor(msgspec.Struct, frozen=True):
-    """Undo ``Monitor``."""
-
     pid: Pid | str
 
 
@@ -141,7 +139,6 @@ class Timer(msgspec.Struct, frozen=True):
         force_setattr(self, "at", plain_number(self.at))
 
     def due(self, now: float) -> float | None:
-        """Return when the timer fires, or None if it is cancelled."""
         due = self.at if self.after is None else now + self.after
         return None if due == math.inf else due
 
@@ -432,7 +429,6 @@ Replies = dict[int, bytes | Failure | None]  # to one client, by number; None if
 
 
 def checked_result(name: str, result: Any) -> tuple[Any, Any, Sequence[MachineEffect]]:
-    """Return the state, the reply and the effects of a callback. Raises ``BadArgument``."""
     if not is_tuple(result) or len(result) not in (2, 3):
         raise BadArgument(
             f"{name} returned {shown_result(result)}; expected (state, reply) or "
@@ -442,7 +438,6 @@ def checked_result(name: str, result: Any) -> tuple[Any, Any, Sequence[MachineEf
 
 
 def checked_effects(name: str, effects: Any) -> Sequence[MachineEffect]:
-    """Return the effects of a callback. Raises ``BadArgument``."""
     if not (is_list(effects) or is_tuple(effects)):
         raise BadArgument(f"{name} returned the effects {shown_result(effects)}; expected a list")
     for effect in effects:
@@ -521,7 +516,6 @@ class Replicated:
         self.save()
 
     def machine_of(self, version: int) -> Machine[Any]:
-        """Return the machine of a version. Raises ``MachineTooOld``."""
         if version > self.newest.version:
             raise MachineTooOld(
                 f"the cluster uses version {version} of {self.newest.__qualname__}, and this node "
@@ -533,7 +527,6 @@ class Replicated:
     # Copies of the whole.
 
     def dump(self) -> bytes:
-        """Return everything as bytes, for a snapshot."""
         timers = list(self.timers.items())
         monitors = [what if up else (what,) for what, up in self.monitors.items()]
         if self.format == 1:
@@ -555,7 +548,6 @@ class Replicated:
         return self.decode(reply) if isinstance(reply, bytes) else reply
 
     def save(self) -> bytes:
-        """Return a copy for a snapshot, and build on it from now on."""
         self._build_on(self.dump())
         return self.saved
 
@@ -741,7 +733,6 @@ class Replicated:
         return other.state
 
     def _encoded(self, reply: Any) -> bytes:
-        """Return the bytes of a reply. Raises ``NotSendable``, which names the machine."""
         try:
             return self.encode(reply)
         except NotSendable as error:

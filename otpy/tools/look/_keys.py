@@ -214,7 +214,6 @@ def refresh_rows(cluster: Cluster, options: argparse.Namespace, output: Output) 
 
 
 def _class_called(text: str, stored: list[Item], hosts: list[Item]) -> str:
-    """Return the full name of the class that ``text`` names. Prefer a class with stored keys."""
     loaded = {name for host in hosts for name in host.get("has_row", ())}
     if text in loaded:
         return text
@@ -234,7 +233,6 @@ def _why_not(name: str, hosts: list[Item]) -> CommandError:
 
 
 def _follow(steps: Iterable[Item], total: int | None) -> Item:
-    """Show the progress of the steps, and return the sum of their results."""
     result: Item = {"refreshed": 0, "without_row": 0, "failed": [], "orphans": []}
     writing = Progress("key", total)
     searching = Progress("page", None, "Searching the table for rows without a key: ")

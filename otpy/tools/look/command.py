@@ -48,8 +48,6 @@ exit codes: 0 no problems, 1 there is a problem, 2 usage error, 3 no node was re
 
 
 class Parser(BaseParser):
-    """A parser whose errors are one line."""
-
     def fail(self, message: str) -> NoReturn:
         name = self.prog.removeprefix("otpy ")
         complain(name, f"{message.removeprefix('argument ')}; see otpy {name} --help")

@@ -90,7 +90,6 @@ def _disputed(items: list[Item]) -> list[str]:
 
 
 def _between(cluster: Cluster, answers: list[Item], short: Short) -> Iterator[str]:
-    """Yield which nodes do not answer, and which do not see each other."""
     if silent := [short.node(one["node"]) for one in answers if one["error"]]:
         yield f"No answer from {joined(silent)}."
     well = [one["node"] for one in answers if not one["error"]]

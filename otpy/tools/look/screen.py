@@ -78,7 +78,6 @@ class Screen:
         return shutil.get_terminal_size()
 
     def draw(self, lines: Sequence[tuple[str, str]]) -> None:
-        """Show these lines, each with its style, and nothing else."""
         width, height = self.size
         shown = [
             f"\x1b[{style}m{cut(text, width)}\x1b[0m" if style else cut(text, width)

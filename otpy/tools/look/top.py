@@ -77,7 +77,6 @@ class Snapshot:
 
     @property
     def silent(self) -> list[Item]:
-        """The entries of the nodes that have not answered."""
         return [one for one in self.answers if one["error"]]
 
     def _sum(self, key: str) -> int:
@@ -99,7 +98,6 @@ def take(
     match: str = "",
     timeout: float | None = None,
 ) -> Snapshot:
-    """Ask the nodes for their first processes, and choose the first of all."""
     answers = cluster.ask("processes", of=of, timeout=timeout, sort=sort, most=most, match=match)
     return Snapshot(answers, merged_processes(answers, sort, most))
 
@@ -280,7 +278,6 @@ class Top:
         return snapshot.rows[: max(0, self._room() - len(snapshot.silent))]
 
     def _page(self) -> list[tuple[str, str]]:
-        """Return the lines of the screen with their styles."""
         if self.inspected is not None:
             if not self.parts:
                 return [(f"asks {clean(self.inspected['pid'])} ...", "")]

@@ -106,7 +106,6 @@ def _lines(items: list[Item], before: str, leads: Leads) -> Iterator[tuple[str, 
 
 
 def _doing(item: Item, leads: Leads) -> str:
-    """Return what a process does, and what has happened to it."""
     parts: list[str] = []
     if item.get("strategy"):
         limit = f"at most {item['max_restarts']} restarts in {item['max_seconds']:g} s"

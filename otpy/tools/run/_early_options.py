@@ -50,7 +50,6 @@ def signal_of(text: str) -> int:
 
 
 def stop_signal_of(text: str) -> int:
-    """Return a signal that can stop the program. Raises ``ValueError``."""
     number = signal_of(text)
     if number not in stop_signals():
         name, _ = described(number)

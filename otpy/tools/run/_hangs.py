@@ -59,7 +59,6 @@ class StackReader:
         return self.is_open
 
     def answer(self) -> str:
-        """Wait for the stacks that were asked for, and return them."""
         while self.read(self._until - clocks.monotonic()):
             pass
         return self._found.decode(errors="replace")

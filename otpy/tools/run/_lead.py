@@ -147,7 +147,6 @@ class OnceProgram(LeadProgram):
         return self._say(ENDED, f"the term ended before {title} had {step}")
 
     def run_once(self, stop: isolation.StopSignal) -> None:
-        """Run the command in the elected task, and then stop the node."""
         if self.has_begun or self.stopping:  # the node may be elected again before it has stopped
             return
         self.has_begun = True

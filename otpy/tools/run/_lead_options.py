@@ -85,7 +85,6 @@ The other signals, exit codes and variables are those of otpy run.
 
 
 def ttl_of(text: str) -> float:
-    """Return the length of a lease. Raises ``ValueError``."""
     with suppress(ValueError):
         if MIN_TTL <= (seconds := seconds_of(text)) <= MAX_TTL:
             return seconds

@@ -16,8 +16,6 @@ SHOWN_PROCESSES = 10  # processes that are named
 
 
 class Causes(logging.Handler):
-    """Reads the reports of supervisors."""
-
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
         self.node: Node | None = None
@@ -70,7 +68,6 @@ def shown_error(error: BaseException) -> str:
 
 
 def user_processes(node: Node) -> dict[Pid, str]:
-    """Return the processes of a node that run user code, with a text for each."""
     return {
         proc.pid: shown_process(proc) + dropped_text(count_messages(proc))
         for proc in list(node.procs.values())

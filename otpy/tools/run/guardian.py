@@ -233,7 +233,6 @@ class Guardian:
     # Reports and signals.
 
     def _read_reports(self, member: Member) -> None:
-        """Read the reports of a program, and the signals that it has got."""
         # The signals come first, so that every report that was sent before them has arrived.
         numbers = b"".join(_receive(member.signals))
         for report in _receive(member.channel):

@@ -163,7 +163,6 @@ def address_of(text: str) -> tuple[str, int]:
 
 
 def host_of(text: str) -> str:
-    """Return an address or host name on which a node can listen."""
     host, _, port = text.rpartition(":")
     try:
         return str(ipaddress.ip_address(text.removeprefix("[").removesuffix("]")))
@@ -232,7 +231,6 @@ def strategy_of(text: str) -> Any:
 
 
 def strategies_of(text: str) -> list[Any]:
-    """Return the discovery strategies of a text with blanks between them."""
     # A blank after a comma is inside a list if a node follows it, and not the next strategy.
     joined = re.sub(r"(,|\bstatic:)\s+(?=[^\s:]+@)", r"\1", text, flags=re.IGNORECASE)
     return [strategy_of(trimmed(part)) for part in joined.split()]
@@ -243,8 +241,6 @@ def strategies_of(text: str) -> list[Any]:
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """An option. ``convert`` returns its value from a text."""
-
     flag: str
     metavar: str
     help: str
@@ -332,7 +328,6 @@ FIRST_FLAGS = ("--help", *(option.flag for option in OWN_OPTIONS))
 
 
 def node_options() -> Iterator[Option]:
-    """Yield an option for each field of ``NodeOptions`` that has a help text."""
     for one in fields(NodeOptions):
         if get_origin(one.type) is Annotated:
             kind, text = get_args(one.type)
@@ -379,8 +374,6 @@ SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
 
 
 class Parser(BaseParser):
-    """A parser whose errors are one line."""
-
     options: tuple[Option, ...] = OPTIONS
 
     def __init__(self, prog: str = "otpy run", **options: Any) -> None:

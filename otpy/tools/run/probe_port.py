@@ -79,7 +79,6 @@ class ProbeServer(ThreadingHTTPServer):
             connection.shutdown(socket.SHUT_RDWR)
 
     def heard(self, connection: socket.socket) -> None:
-        """Note that a connection has sent its request."""
         with self._changed:
             self._silent.pop(connection, None)
 

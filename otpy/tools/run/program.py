@@ -181,7 +181,6 @@ class Program(Host):
         work.join(LOG_TIMEOUT)
 
     def _say(self, code: int, text: str) -> int:
-        """Write the last line of the program; return the exit code."""
         LOG_THREAD.settle(LOG_TIMEOUT)
         if self.exits_at_once:
             self.handler.acquire()  # the stop goes on meanwhile, and must not log after this line
@@ -322,7 +321,6 @@ class Program(Host):
         return self._say(NOT_STARTED, f"{self.options.target} did not start: {why}")
 
     def _stop(self, drain: float = 0.0) -> int:
-        """Stop the tree and the node within the time; return the exit code."""
         self.stopping = True
         self.health.leave("it stops")
         self.pipe.report("stops", drain + self.shutdown)
@@ -433,7 +431,6 @@ class Program(Host):
         return self._say(LATE, "; ".join(texts)) if texts else 0
 
     def _end_late(self, done: threading.Event) -> None:
-        """End the program if something else keeps it from its end."""
         while (left := self.until + EXIT_TIME - clocks.monotonic()) > 0:
             if done.wait(min(left, EXIT_TIME)):  # ``until`` is infinite during the drain
                 return

@@ -55,7 +55,6 @@ class Command(BaseCommand):
 
 
 def _join_workers(node: dict[str, Any]) -> None:
-    """Give the command the cookie and the directory that the settings give the workers."""
     if node.get("cookie") is not None:
         os.environ.pop("OTPY_COOKIE_FILE", None)
         os.environ["OTPY_COOKIE"] = node["cookie"]
