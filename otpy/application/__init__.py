@@ -276,7 +276,10 @@ def fetch_env(app: str, key: str) -> tuple[Literal["ok"], Any] | Literal["error"
 
 
 def fetch_env_(app: str, key: str) -> Any:
-    """Return a value of the environment. Raises ``BadArgument`` if there is none."""
+    """Return a value of the environment, as Elixir's ``fetch_env!`` does.
+
+    Raises ``BadArgument`` if there is none.
+    """
     if (found := fetch_env(app, key)) != "error":
         return found[1]
     ours = tables()

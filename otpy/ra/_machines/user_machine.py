@@ -114,6 +114,8 @@ class Monitor(msgspec.Struct, frozen=True):
 
 
 class Demonitor(msgspec.Struct, frozen=True):
+    """Undo ``Monitor``."""
+
     pid: Pid | str
 
 
