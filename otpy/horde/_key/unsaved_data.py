@@ -140,19 +140,21 @@ class ClassWatch:
 
     def accept(self, server_class: "ServerClass", state: object) -> None:
         """Accept what an exempt callback has changed, unless a checked one may have done it."""
-        if self.picture.is_current():
-            return
-        with self._locked():
-            # A class may keep a registry of live states, which change with every request.
-            parts = _parts_of(state)
-            attributes = attributes_of(self.cls)
-            for name in {change.name for change in self.picture.changes()} - self.exempt:
-                if not parts.keys().isdisjoint(containers_in([attributes.get(name)])):
-                    self.exempt.add(name)
-            following = self._new_picture(self.picture.limit)
-            names = {change.name for change in self.picture.changes()} - self.exempt
-            if not self.running or names <= server_class.exempt_names:
-                self.picture = following
+        if not self.picture.is_current():
+            with self._locked():
+                self._accept_changes(server_class, state)
+
+    def _accept_changes(self, server_class: "ServerClass", state: object) -> None:
+        # A class may keep a registry of live states, which change with every request.
+        parts = _parts_of(state)
+        attributes = attributes_of(self.cls)
+        for name in {change.name for change in self.picture.changes()} - self.exempt:
+            if not parts.keys().isdisjoint(containers_in([attributes.get(name)])):
+                self.exempt.add(name)
+        following = self._new_picture(self.picture.limit)
+        names = {change.name for change in self.picture.changes()} - self.exempt
+        if not self.running or names <= server_class.exempt_names:
+            self.picture = following
 
 
 class ClassWatches(dict[type, ClassWatch]):
