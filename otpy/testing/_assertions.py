@@ -84,6 +84,7 @@ def eventually[T](probe: Callable[[], T], timeout: Seconds | None = None) -> T:
     A green or simulated process lets other processes run meanwhile, and measures the time by its
     node's clock. In a coroutine, use ``await otpy.testing.aio.eventually(...)``.
     """
+    timeout = in_seconds(timeout)
     check_function("eventually", probe)
     timeout = check_seconds("timeout", TIMEOUTS.eventually if timeout is None else timeout)
     check_may_wait("testing.eventually", "otpy.testing.aio.eventually")
@@ -162,8 +163,9 @@ def assert_receive(
 
     In a coroutine, use ``await otpy.testing.aio.assert_receive(...)``.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.chosen(in_seconds(timeout), TIMEOUTS.assert_receive)
+    timeout = TIMEOUTS.chosen(timeout, TIMEOUTS.assert_receive)
     _check_may_wait("assert_receive", timeout)
     try:
         return process.receive(where=expected.matches, timeout=timeout)
@@ -211,8 +213,9 @@ def refute_receive(
     The default is the ini option ``otpy_refute_receive_timeout``, or 0.1 seconds, as in ExUnit.
     In a coroutine use ``await otpy.testing.aio.refute_receive``.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.chosen(in_seconds(timeout), TIMEOUTS.refute_receive)
+    timeout = TIMEOUTS.chosen(timeout, TIMEOUTS.refute_receive)
     _check_may_wait("refute_receive", timeout)
     try:
         found = process.receive(where=expected.matches, timeout=timeout)

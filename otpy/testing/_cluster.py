@@ -269,6 +269,7 @@ class Cluster:
         ``fn`` runs on a thread, as a green process with ``green``, or as a task if it is async.
         Raises what ``erpc.call`` raises.
         """
+        timeout = in_seconds(timeout)
         return _value_of(self.multicall([node], fn, *args, timeout=timeout, green=green)[0])
 
     def multicall(
@@ -317,6 +318,7 @@ class Cluster:
 
         Use it for supervision trees that wait for each other.
         """
+        timeout = in_seconds(timeout)
         chosen = self.nodes if nodes is None else nodes
         started = self.multicall(chosen, there.start_tree, children, options, timeout=timeout)
         return [_value_of(outcome) for outcome in started]
@@ -381,6 +383,7 @@ class Cluster:
 
         Raises ``ClusterFailed`` when that takes longer than ``timeout`` seconds.
         """
+        timeout = in_seconds(timeout)
         self._cuts = set()
         self._apply()
         self.whole(timeout)
@@ -466,7 +469,8 @@ class Cluster:
         Like ``kill``, it then waits until the other nodes have noticed. Raises ``ClusterFailed`` if
         the node still runs after ``timeout`` seconds, and ``BadArgument``.
         """
-        self._running(node).stop(in_seconds(timeout))
+        timeout = in_seconds(timeout)
+        self._running(node).stop(timeout)
         self._await_gone(self.name(node))
 
     def restart(self, *nodes: str) -> None:

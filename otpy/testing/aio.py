@@ -40,8 +40,9 @@ async def assert_receive(
     Raises ``AssertionError``, and ``BadArgument`` in a task that is neither the test's own nor a
     process: ``async with aio.attached()`` makes it a process.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.chosen(in_seconds(timeout), TIMEOUTS.assert_receive)
+    timeout = TIMEOUTS.chosen(timeout, TIMEOUTS.assert_receive)
     try:
         return await aio.receive(where=expected.matches, timeout=timeout)
     except ReceiveTimeout:
@@ -59,8 +60,9 @@ async def refute_receive(
 
     Raises as ``assert_receive``.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.chosen(in_seconds(timeout), TIMEOUTS.refute_receive)
+    timeout = TIMEOUTS.chosen(timeout, TIMEOUTS.refute_receive)
     try:
         found = await aio.receive(where=expected.matches, timeout=timeout)
     except ReceiveTimeout:
@@ -87,6 +89,7 @@ async def eventually[T](
     probe: Callable[[], Awaitable[T]] | Callable[[], T], timeout: Seconds | None = None
 ) -> T:
     """Return the first true result of ``probe``, which may be async, as ``testing.eventually``."""
+    timeout = in_seconds(timeout)
     check_function("eventually", probe)
     timeout = check_seconds("timeout", TIMEOUTS.eventually if timeout is None else timeout)
     me = current_or_none()
