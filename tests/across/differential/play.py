@@ -236,8 +236,7 @@ def answered(number: int) -> Any:
 def queued(pid: Pid) -> int:
     """How many messages wait for a suspended process."""
     proc = current().node.procs[pid]
-    held: Any = getattr(proc.server, "held", None)
-    return len(proc.mailbox) + len(held or ())
+    return len(proc.mailbox) + len(proc.held or ())
 
 
 def until_queued(pid: Pid, count: int) -> None:
