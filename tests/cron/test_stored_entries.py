@@ -464,12 +464,12 @@ def test_thousands_that_are_due_at_once_run_in_steps_beside_other_jobs(distance)
     world.start([], jobs=jobs)
     world.let_pass(13.0)
     state = world.sim.run(get_state, "otpy_cron")
-    assert len(state.terms) < MAX_STEP < len(state.ledger.backlog)
+    assert len(state.stored.terms) < MAX_STEP < len(state.ledger.backlog)
     world.let_pass(2 * MINUTE)
     assert len(job.runs) == len({run[1] for run in job.runs}) == 3000
     assert max(distance.changes) < 4 * MAX_STEP
     assert longest_pause(steady) < 1.5
-    assert len(state.terms) <= 1
+    assert len(state.stored.terms) <= 1
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -57,8 +57,7 @@ from otpy import (
 )
 from otpy._distribution.codec import decode, encode
 from otpy._runtime import _current
-from otpy._simulation import faults
-from otpy.testing import suites
+from otpy.testing import faults, suites
 
 OTPY = """
 AddressInUse Agent AlreadyRegistered AlreadyStarted Application ApplicationError ApplicationSpec At
