@@ -15,5 +15,5 @@ needs_prompt_destructors = pytest.mark.skipif(
 
 def skip_if_tasks_have_no_stacks():
     """Skip on free-threaded Python once a simulation has added its audit hook, which stays."""
-    if IS_FREE_THREADED and sandbox._HOOKED:
+    if IS_FREE_THREADED and sandbox._add_audit_hook.cache_info().currsize:
         pytest.skip("with an audit hook, free-threaded Python shows no stacks of async processes")
