@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import AbstractContextManager, closing
 from typing import Any
 
 from otpy._distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
@@ -126,14 +126,19 @@ def check_nothing_is_left(ledger: Database, crontab: Mapping[str, Planned]) -> N
     if (file := _file_of(crontab)) is not None:
         keep = f'{{"ledger": "{file.url}"}}'
         raise StoreRefused(LEFT_BEHIND.format(place=file.path, keep=keep))
-    with suppress(BadArgument):  # with ``OTPY_CLUSTER=none``
-        if (cluster := _cluster(crontab, is_simulated=False)) is not None:
-            with closing(open_database(cluster[0]).of_cluster(cluster[1])) as earlier:
-                # The two may be the same ledger, which another node has joined meanwhile.
-                if _was_used(earlier) and not _was_used(ledger):
-                    schema = getattr(earlier, "schema", None)
-                    keep = 'its URL as "ledger"' + (f' and "schema": "{schema}"' if schema else "")
-                    raise StoreRefused(LEFT_BEHIND.format(place=IN_CLUSTER, keep=keep))
+    try:
+        cluster = _cluster(crontab, is_simulated=False)
+    except BadArgument:  # with ``OTPY_CLUSTER=none``
+        return
+    if cluster is None:
+        return
+    url, name = cluster
+    with closing(open_database(url).of_cluster(name)) as earlier:
+        # The two may be the same ledger, which another node has joined meanwhile.
+        if _was_used(earlier) and not _was_used(ledger):
+            schema = getattr(earlier, "schema", None)
+            keep = 'its URL as "ledger"' + (f' and "schema": "{schema}"' if schema else "")
+            raise StoreRefused(LEFT_BEHIND.format(place=IN_CLUSTER, keep=keep))
 
 
 def _was_used(ledger: Database) -> bool:
