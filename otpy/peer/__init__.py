@@ -24,8 +24,8 @@ and SIGINT, because the parent decides when it stops.
 
 You can use otpy in the child as usual, but each call makes a round trip to the parent.
 
-- Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child. In a simulation,
-  ``isolated=True`` has no effect.
+- Telemetry handlers, ``counters``, ``enter_loop``, ``horde.watch`` and ``horde.stored_states`` do
+  not work in the child. In a simulation, ``isolated=True`` has no effect.
 - A child needs a Python interpreter. In a bundle such as PyInstaller's, the start fails with the
   reason ``("no_interpreter", why)``.
 - A child inherits the program's current environment, user and limits, the caller's trace, and

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 CANCEL_INTERVAL = 0.05  # seconds after which a wait in the parent notices a cancellation
 SIGNAL_INTERVAL = 0.1  # seconds after which a signal is handled that another thread has taken
-NOT_AWAITED = ("task.async_", "task.completed")
+NOT_AWAITED = ("horde.stored_states", "horde.watch", "task.async_", "task.completed")
 
 
 class Coroutines:

@@ -123,7 +123,7 @@ def install(child: "Child") -> None:
     _default.default_node = _no_node
 
 
-def _no_node() -> NoReturn:
+def _no_node(*_args: object, **_kwargs: object) -> NoReturn:
     raise NodeError(
         "this part of otpy needs the node, which isolated code does not have; let a process that "
         "is not isolated do it"
@@ -164,6 +164,8 @@ def _replace(child: "Child", module: ModuleType) -> None:
     own = _process_functions(child) if module.__name__ == "otpy.process" else {}
     if module.__name__ == "otpy.gen_server":
         own["reply"] = partial(_reply, child, module.reply)
+    if module.__name__ == "otpy.horde":  # their iterators cannot leave the parent
+        own = dict.fromkeys(("stored_states", "watch"), _no_node)
     for name in (*module.__all__, *INTERNAL.get(module.__name__, ())):
         original = vars(module).get(name)  # ``getattr`` would import the classes that load lazily
         if isinstance(original, FunctionType) and name not in LOCAL:

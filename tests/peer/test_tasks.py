@@ -13,8 +13,11 @@ from otpy import (
     BadArgument,
     Cron,
     Done,
+    NodeError,
     NotSendable,
+    aio,
     cron,
+    horde,
     process,
     self_pid,
     supervisor,
@@ -156,6 +159,20 @@ def test_imports_that_hang_do_not_escape_the_timeout(slow_to_import):
 @pytest.mark.parametrize("function", [partial(pow, exp=3), partial(power, exponent=3)])
 def test_a_partial_and_a_callable_that_its_module_names_can_be_isolated(function):
     assert task.await_(task.async_(function, 2, isolated=True), 60) == 8
+
+
+def iterate_in_child(name, is_async):
+    try:
+        getattr(aio.horde if is_async else horde, name)("shop", Job)
+    except NodeError as error:
+        return str(error)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("name", ["watch", "stored_states"])
+def test_the_iterators_of_a_horde_are_refused(name, is_async):
+    refusal = task.await_(task.async_(iterate_in_child, name, is_async, isolated=True), 60)
+    assert "let a process that is not isolated do it" in refusal
 
 
 # Cron.
