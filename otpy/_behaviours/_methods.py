@@ -11,6 +11,7 @@ from functools import partial, wraps
 from opcode import opmap
 from types import (
     AsyncGeneratorType,
+    CodeType,
     CoroutineType,
     FrameType,
     FunctionType,
@@ -54,6 +55,7 @@ NOBODY = object()  # passed as ``from_`` when a request comes as a cast, and so 
 Expected = type[Exception] | tuple[type[Exception], ...]
 POP_TOP = opmap.get("POP_TOP") if IS_KNOWN_PYTHON else None
 HAS_DEFAULT, IS_NEEDED = "=", "!"  # prefixes of names in ``MethodCall.optional``
+NOT_A_REPLY = frozenset((CoroutineType, Ok, GeneratorType, AsyncGeneratorType))
 OK = "returns Ok(...), which is only for init. Return the reply itself, or Reply(reply, new_state)"
 GENERATOR = "returns a generator, whose code would not run in the server. Return a list instead"
 
@@ -161,11 +163,11 @@ class RequestMethod(Generic[S, P, T_co]):
     def __set_name__(self, owner: type, name: str) -> None:
         if not self.name:  # a second name is an alias
             self.name, self.build = name, self._builder(owner.__name__, name)
-            self.namespace = vars(owner)
 
     def _builder(self, owner: str, name: str) -> Callable[..., MethodCall]:
         positional, optional, required = self.positional, self.optional, len(self.required)
         checked: set[Any] = set()  # the forms of calls that are known to fit the signature
+        keepers: dict[int, CodeType] = {}  # by offset, the code whose call there keeps its result
 
         @wraps(self.function, updated=())
         def build(*args: Any, **arguments: Any) -> MethodCall:
@@ -181,19 +183,16 @@ class RequestMethod(Generic[S, P, T_co]):
                 checked.add(form)
             try:
                 caller = sys._getframe(1)
-                code, at = caller.f_code.co_code, caller.f_lasti + 2
-                while not code[at]:  # skip the inline caches of the call
-                    at += 2
-            except ValueError, IndexError:  # no Python code has called this function
+            except ValueError:  # no Python code has called this function
                 pass
             else:
-                if code[at] == POP_TOP:
-                    self._refuse_if_discarded(caller, at)
+                if keepers.get(caller.f_lasti) is not caller.f_code and self._is_kept_by(caller):
+                    keepers[caller.f_lasti] = caller.f_code
             at = 0
             for value in args:  # much faster than ``zip`` or ``enumerate`` for a few values
                 arguments[positional[at]] = value
                 at += 1  # noqa: SIM113
-            if len(arguments) > required:
+            if optional and len(arguments) > required:
                 return MethodCall(owner, name, arguments, self._marked(arguments))
             return MethodCall(owner, name, arguments, optional)
 
@@ -225,9 +224,10 @@ class RequestMethod(Generic[S, P, T_co]):
     def patch_complaint(self, cls: type) -> str | None:
         """Return an error's text if a test has replaced this method, other than by wrapping it."""
         found = definition(cls.__mro__, self.name)
-        wrapped = getattr(found, "__wrapped__", None) or getattr(found, "_mock_wraps", None)
-        if found is UNSET or type(found) is RequestMethod or wrapped in (self, self.build):
+        if found is UNSET or type(found) is RequestMethod:
             return None
+        if any(one is self or one is self.build for one in getattr(found, "__dict__", {}).values()):
+            return None  # a spy has the original as an attribute
         return (
             f"{cls.__qualname__}.{self.name} is patched, but a server cannot run the patch of a "
             "request method. Patch a function that the method calls instead"
@@ -246,11 +246,17 @@ class RequestMethod(Generic[S, P, T_co]):
                 marked[at] = IS_NEEDED + name
         return marked
 
-    def _refuse_if_discarded(self, caller: FrameType, offset: int) -> None:
-        """Raise ``TypeError`` if the value that a frame discards at ``offset`` is this request.
+    def _is_kept_by(self, caller: FrameType) -> bool:
+        """Return whether a frame keeps the result of its present call.
 
-        It may be another value, as in ``requests.extend(map(Cart.add, items))``.
+        Raises ``TypeError`` if it discards this request. It may discard another value, as in
+        ``requests.extend(map(Cart.add, items))``.
         """
+        code, offset = caller.f_code.co_code, caller.f_lasti + 2
+        while offset < len(code) and not code[offset]:  # skip the inline caches of the call
+            offset += 2
+        if offset == len(code) or code[offset] != POP_TOP:
+            return True
         names = ChainMap(caller.f_locals, caller.f_globals)
         origins = discarded_values(caller.f_code, offset)
         if all(isinstance(one, Path) and self._is_built_by(one, names) for one in origins):
@@ -259,6 +265,7 @@ class RequestMethod(Generic[S, P, T_co]):
                 "away. Pass it to a function such as gen_server.call or horde.call. Within the "
                 f"server, write self.{self.name}({self.state_name}, ...)"
             )
+        return False
 
     def _is_built_by(self, call: Path, names: Mapping[str, Any]) -> bool:
         steps = call.steps[:-1]
@@ -394,8 +401,8 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
             return refusal(arguments)
     if method.may_be_patched:
         cls: type[object] = server.__class__
-        present = vars(cls).get(method.name, method.namespace.get(method.name))
-        if present is not method and (complaint := method.patch_complaint(cls)):
+        present = getattr(cls, method.name, None)
+        if present is not method.build and (complaint := method.patch_complaint(cls)):
             return refusal(complaint)
     check = None
     if method.is_read_only and host.checks_read_only:
@@ -405,11 +412,11 @@ def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> An
     except method.raises as error:
         return _failed(error) if check is None else check.passed(_failed(error))
     kind = type_of(result)
-    if kind is CoroutineType:
+    if kind in NOT_A_REPLY:
+        if kind is not CoroutineType:
+            raise _bad_reply(method, result)
         result = _awaited(server, method, state, result)
         return result if check is None else check.awaited(result)
-    if kind is Ok or kind is GeneratorType or kind is AsyncGeneratorType:
-        raise _bad_reply(method, result)
     if server._otpy_doubts:
         _judge(server, method.name, state, result)
     if kind not in server._otpy_results:

@@ -155,9 +155,11 @@ class Loop(BehaviourLoop):
             return later
         if kind is Cast:
             request = item.request
-            callback = self.cast_method if type(request) is MethodCall else self.handle_cast
             try:
-                result: Next[Any] = callback(request, self.state)
+                if type(request) is MethodCall:  # a call in place needs no bound method
+                    result: Next[Any] = self.cast_method(request, self.state)
+                else:
+                    result = self.handle_cast(request, self.state)
             except BaseException as error:  # noqa: BLE001 - ends this process, with a report
                 self.crash(error, item)
             if result is None:

@@ -356,3 +356,36 @@ def test_a_patched_method_is_refused_by_its_name(start_supervised):
                 call(pid, sent)
     with mock.patch.object(Order, "place", wraps=Order.place):
         assert call(pid, Order.place()) == "placed"
+
+
+@pytest.mark.parametrize("patched", ["Order", "Urgent", "Express"])
+def test_a_patch_of_any_base_class_is_refused(start_supervised, patched):
+    class Order(GenServer):
+        @request
+        def place(self, state):
+            return "placed"
+
+    class Urgent(Order): ...
+
+    class Express(Urgent): ...
+
+    pid, sent = start_supervised(Express), Express.place()
+    with (
+        mock.patch.object(locals()[patched], "place", wraps=print),
+        pytest.raises(NotHandled, match="place is patched"),
+    ):
+        call(pid, sent)
+    assert call(pid, sent) == "placed"
+
+
+def test_a_discarded_request_is_refused_at_an_offset_where_other_code_keeps_one():
+    def keeps():
+        return Auction.bid(5)
+
+    def discards():
+        Auction.bid(5)
+
+    for _ in range(2):
+        assert keeps() == Auction.bid(5)
+        with pytest.raises(TypeError, match="only builds a request"):
+            discards()

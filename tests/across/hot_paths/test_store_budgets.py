@@ -39,7 +39,7 @@ def call(db, start_supervised):
     return lambda request: horde.call("counters", (Counter, 1), request, PATIENCE)
 
 
-@pytest.mark.parametrize(("method", "budget"), [(Counter.read, 135), (Counter.add, 285)])
+@pytest.mark.parametrize(("method", "budget"), [(Counter.read, 136), (Counter.add, 285)])
 def test_the_calls_of_a_request(calls, call, method, budget):
     for _ in calls.steps():
         call(method())
