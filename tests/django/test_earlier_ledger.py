@@ -61,3 +61,9 @@ def test_the_ledger_of_the_cluster_is_not_left_behind(project, name):
         assert '"schema": "otpy_cluster_shop"' in run(billing, APP, check=False)
         keep = {"ledger": url, "schema": "otpy_cluster_shop"}
     assert "paused: True" in run(billing, APP, ledger=json.dumps(keep))
+
+
+def test_a_project_without_a_cluster_has_no_earlier_ledger(project):
+    billing = project("sqlite")
+    billing.variables["OTPY_CLUSTER"] = "none"
+    assert "paused: False" in run(billing, APP)

@@ -37,6 +37,17 @@ def test_a_schedule_needs_a_zone(release):
     release.runs(CRON.format(entry={"zone": "UTC"}, options=""), "hour: 9")
 
 
+@step("django-earlier-ledger", error="would begin anew in Django's database")
+def test_a_new_database_does_not_replace_the_default_file_unasked(release):
+    program = CRON.format(entry={"zone": "UTC"}, options="")
+    release.write("settings.py", SETTINGS + "INSTALLED_APPS = []")
+    release.runs(program, "hour: 9")
+    release.write("settings.py", SETTINGS)
+    release.breaks(program, "hour: 9")
+    mended = CRON.format(entry={"zone": "UTC"}, options='"ledger": DatabaseLedger()')
+    release.runs(f"from otpy.django import DatabaseLedger{mended}", "hour: 9")
+
+
 @step("ledger-in-cache", error="cache.clear() would delete it")
 @pytest.mark.full_run
 def test_a_cache_needs_another_database_of_redis(release, own_server):

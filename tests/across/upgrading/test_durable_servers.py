@@ -442,3 +442,25 @@ def test_a_column_keeps_its_value_only_if_the_function_names_it(release, column)
         assert sql(release, "SELECT first FROM carts") == [("tea" if release.is_old else "none",)]
     release.runs(edited(twice, ("len(items) < 2", "items")), prints=THREE)
     assert sql(release, "SELECT first FROM carts") == [("tea",)]
+
+
+EXPORT = """\
+    command = [sys.executable, "-m", "otpy", "keys", "shop", "--export", "--node", node.name]
+    subprocess.run(command, check=True)
+"""
+
+
+@step("exported-keys", error="hid secrets of 1 key")
+def test_an_export_has_the_whole_key_only_with_secrets(release):
+    key = "https://ann:s3cret@shop.test"
+    cookie = release.variables["OTPY_COOKIE"] = "c" * 32
+    start = f'otpy.start_node("shop@127.0.0.1", host="127.0.0.1", cookie="{cookie}")'
+    program = edited(
+        CART,
+        ("from typing", "import otpy, subprocess, sys\nfrom typing"),
+        ("    main()", f"    with {start} as node, node.attached():\n        main()"),
+        (CALL, CALL + EXPORT),
+        ("(Cart, 7)", f"(Cart, {key!r})"),
+    )
+    assert (key in release.runs(program)) == release.is_old
+    release.runs(edited(program, ('"--export"', '"--export", "--with-secrets"')), key)
