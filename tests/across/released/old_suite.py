@@ -18,6 +18,11 @@ from tests.helpers.releases import CURRENT, LATEST, git, unpack_for_tests
 DOTTED_NAME = re.compile(r'(?<![lL]ogger\(")(?<!logger=")\botpy(?:\.\w+)+')
 FROM_IMPORT = re.compile(r"from (otpy(?:\.\w+)?) import (\([^)]*\)|.*)")
 IMPORTED_NAME = re.compile(r"(?<!as )\b\w+\b(?! as )")
+# The internals that have another name or are gone, and what the release's tests can use instead.
+REPLACED = {
+    "otpy.tools.run.command": "otpy.tools.run.program",
+    'cluster.meshes["a"].disconnect(': "node.disconnect(",
+}
 # With the seeds of a search, a simulation would exceed the released time limit.
 NOT_INHERITED = ("PYTEST_", "OTPY_SEEDS_TIMES")
 
@@ -29,6 +34,8 @@ def unpack_suite(folder: Path, *paths: str) -> Path:
     modules = {file.removesuffix(".py").removesuffix("/__init__") for file in files}
     for file in folder.glob("tests/**/*.py"):
         text = FROM_IMPORT.sub(lambda found: _with_aliases(found, modules), file.read_text())
+        for old, new in REPLACED.items():
+            text = text.replace(old, new)
         file.write_text(DOTTED_NAME.sub(lambda name: _moved(name[0], modules), text))
     return folder
 
