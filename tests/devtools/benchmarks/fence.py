@@ -43,7 +43,9 @@ def fence_costs(plan: Plan, server: Any) -> list[Figure]:
             times[where, what].append(seconds)
 
     def added(where: str, *kinds: str) -> dict[str, list[float]]:
-        return {what: [min(times[where, what]) - min(times["alone", what])] for what in kinds}
+        return {
+            f"otpy, {what}": [min(times[where, what]) - min(times["alone", what])] for what in kinds
+        }
 
     outside = added("beside", "SQLAlchemy, CPU", "Django, CPU")
     made = figures("fence, in a request", "op", outside)
