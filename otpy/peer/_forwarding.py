@@ -165,7 +165,7 @@ def _replace(child: "Child", module: ModuleType) -> None:
     if module.__name__ == "otpy.gen_server":
         own["reply"] = partial(_reply, child, module.reply)
     if module.__name__ == "otpy.horde":  # their iterators cannot leave the parent
-        own = dict.fromkeys(("stored_states", "watch"), _no_node)
+        own.update(stored_states=_no_node, watch=_no_node)
     for name in (*module.__all__, *INTERNAL.get(module.__name__, ())):
         original = vars(module).get(name)  # ``getattr`` would import the classes that load lazily
         if isinstance(original, FunctionType) and name not in LOCAL:
