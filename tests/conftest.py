@@ -131,6 +131,13 @@ def _no_garbage_in_the_log(request):
         gc.freeze()  # so that the next collection has only new objects to look at
 
 
+@pytest.fixture(autouse=True)
+def _folder_outlasts_the_children(request):
+    """Make ``tmp_path`` first, because a run may delete it as soon as that fixture ends."""
+    if "tmp_path" in request.fixturenames:
+        request.getfixturevalue("tmp_path")
+
+
 @pytest.fixture
 def pytester(pytester, monkeypatch):
     """Pytest's own, but its runs leave out plugins that take longer to load than the run."""
