@@ -94,7 +94,8 @@ class Term:
         self.is_done = False  # True if the holder ends because it has no more work, as an idle key
         self.unfinished: dict[Process, None] = {}  # dead members whose code may still run
         self.elsewhere: dict[Pid, Process] = {}  # the owners of linked tasks on other nodes
-        self.jobs: set[Future[Any]] = set()  # those of thread pools that are queued or running
+        # The jobs of thread pools that are queued or running. An empty set would be much larger.
+        self.jobs: dict[Future[Any], None] = {}
         if is_watched:
             holder.node.threads_beside[self] = WeakSet()
 
@@ -212,8 +213,9 @@ class Term:
     def add_job(self, future: "Future[Any]") -> None:
         """Keep the term until a job of a thread pool has finished, unless the term is lost."""
         if not (self.is_released or self.holder.node.simulated):
-            self.jobs.add(future)
-            future.add_done_callback(self.jobs.discard)
+            jobs = self.jobs
+            jobs[future] = None
+            future.add_done_callback(lambda done: jobs.pop(done, None))
 
     def stop_time(self) -> StopTime | None:
         """Return the time of the program's stop, if that has begun."""

@@ -15,7 +15,7 @@ the user's callbacks.
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial, wraps
+from functools import wraps
 from math import inf
 from typing import Any, NoReturn
 
@@ -107,6 +107,7 @@ class KeyLoop(ChildLoop):
     __slots__ = (
         "child",
         "handed_off",
+        "handler",
         "horde",
         "inherited",
         "init_reads_state",
@@ -264,10 +265,11 @@ class KeyLoop(ChildLoop):
 
     def run(self, module: CallbackModule) -> None:
         Loop.run(self, module)
-        self.handle_call = partial(self._run_handler, self.handle_call)
+        self.handler, self.handle_call = self.handle_call, self._run_handler
 
     def break_cycles(self) -> None:
-        self.handle_call = self.module.handle_call  # in place of the wrapper from ``run``
+        # These replace the wrappers from ``run``, which refer to this loop.
+        self.handler = self.handle_call = self.module.handle_call
 
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
         result = call_method(self, request, from_, state)
@@ -275,10 +277,8 @@ class KeyLoop(ChildLoop):
             return result  # pyright: ignore[reportUnknownVariableType]
         return self._finish_handler(from_, result)
 
-    def _run_handler(
-        self, handler: Callable[..., Any], request: Any, from_: From, state: Any
-    ) -> Any:
-        return self._finish_handler(from_, handler(request, from_, state))
+    def _run_handler(self, request: Any, from_: From, state: Any, /) -> Any:
+        return self._finish_handler(from_, self.handler(request, from_, state))
 
     def _finish_handler(self, from_: From, result: Any) -> Any:
         result = self.completed(result)
