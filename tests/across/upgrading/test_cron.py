@@ -97,7 +97,7 @@ def is_paused(release, variables, options=""):
     return "paused=True" in said
 
 
-@step("ledger-moves", warning="the ledger of cron is")
+@step("ledger-moves", error="cron has moved the rows of", warning="the ledger of cron is")
 @step("ledger-rollback", warning="a later version of otpy made this ledger")
 @pytest.mark.full_run
 def test_a_named_cluster_in_postgres_keeps_a_pause_there_and_back(releases, postgres):
