@@ -54,7 +54,7 @@ INI = """
 def test_ini_options_set_the_defaults_and_the_meaning_of_none(pytester):
     pytester.makeini(INI)
     pytester.makepyfile(TESTS)
-    pytester.runpytest_subprocess("-p", "no:randomly", timeout=60).assert_outcomes(passed=6)
+    pytester.runpytest_subprocess("-p", "no:randomly").assert_outcomes(passed=6)
 
 
 def test_without_options_they_wait_for_the_default_times():
