@@ -26,11 +26,8 @@ def execute(statement, *values):
         return database.execute(statement, values).fetchone()
 
 
-class Moving(GenServer, green=True, shutdown=TIMEOUT):
-    """A list of items, which survives only by moving.
-
-    The racing clients start keys by the clock, so a busy machine also has more of them to move.
-    """
+class Moving(GenServer, green=True):
+    """A list of items, which survives only by moving."""
 
     def init(self, key):
         return Ok([])
