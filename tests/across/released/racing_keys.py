@@ -15,6 +15,7 @@ CALLERS = 20
 ANSWERS = []  # for ``mixed_keys.check_answers``
 CLIENT = []
 ENOUGH = threading.Event()
+STEP = [0, 1]  # the arguments of ``begin_step``
 
 
 def is_harm(record):
@@ -38,15 +39,25 @@ def open_horde(folder, options):
     supervisor.start_link([horde_in(folder, **options)], name="tree")
 
 
+def begin_step(number, rounds):
+    """Let the client start new keys for so many rounds, and then use the same ones again.
+
+    Without a limit, a slow machine would have more keys to move in the same shutdown time.
+    """
+    STEP[:] = number, rounds
+
+
 def race(life, has_store):
     """Use keys that the clock chooses, at the instants at which the other clients do."""
     for number in count():
         if ENOUGH.wait(ROUND - time.monotonic() % ROUND):
             return
         tick, item = round(time.monotonic() / ROUND), f"{life} {number}"
-        keys = [("Moving", f"new {tick}"), ("Saved", f"new {tick}"), ("Moving", f"old {tick % 20}")]
-        call("Moving", f"called {tick}", "node")
-        for kind, key in [*keys, ("Moving", f"called {tick}")]:
+        step, rounds = STEP
+        new, called = (f"{word} {step} {tick % rounds}" for word in ("new", "called"))
+        keys = [("Moving", new), ("Saved", new), ("Moving", f"old {tick % 20}"), ("Moving", called)]
+        call("Moving", called, "node")
+        for kind, key in keys:
             horde.cast("lists", child(kind, key), f"before {item}")
             ANSWERS.append([kind, key, item, append(kind, key, item)])
 
