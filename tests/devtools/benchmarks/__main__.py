@@ -130,6 +130,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "gc_pause": growth.gc_pause,
     "scheduler_held": scale.scheduler_held,
     "look": looks.look,
+    "ls": looks.ls,
     "global_register": names.register,
     "global_at_once": names.global_at_once,
     "mesh": names.mesh,

@@ -1,14 +1,19 @@
-"""Rows about what a look at a crowded node costs it."""
+"""Rows about what a look costs: for a crowded node, and for the one who runs the command."""
 
+import subprocess
+import tempfile
 import time
 from collections.abc import Callable
+from contextlib import closing
 from itertools import pairwise
+from pathlib import Path
 from unittest.mock import patch
 
 from otpy import Node, process
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.inspection.crowd import LOOKS, crowded
+from tests.tools.looking import OTPY, Shop
 
 
 def _slices(look: Callable[[Node], object], node: Node) -> list[float]:
@@ -36,4 +41,19 @@ def look(plan: Plan) -> list[Figure]:
             for name in candidates:
                 judge(found, name, reach)
             made += found
+    return made
+
+
+def _seconds_of_ls(shop: Shop) -> float:
+    began = time.perf_counter()
+    subprocess.run([*OTPY, "ls"], env=shop.environment, capture_output=True, check=True, timeout=60)
+    return time.perf_counter() - began
+
+
+def ls(plan: Plan) -> list[Figure]:
+    """The time that ``otpy ls`` takes for two nodes, with the start of its interpreter."""
+    with tempfile.TemporaryDirectory() as folder, closing(Shop(Path(folder))) as shop:
+        shop.start("a", "b")
+        made = figures("ls", "s", alternate({"otpy": lambda: _seconds_of_ls(shop)}, plan.rounds))
+    judge(made, "otpy", Reach("<= 1 s", 1.0))
     return made
