@@ -7,6 +7,7 @@ from typing import Any
 from otpy import GenServer, Global, Node, Ok, Static, gen_server, node, process, start_node
 from otpy._distribution.mesh import Mesh
 from otpy.testing import eventually
+from tests.helpers.sessions import close_only_when
 
 COOKIE = "the cookie of these tests"
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
@@ -43,6 +44,7 @@ def test_a_node_drains_from_the_beginning_of_its_stop(tmp_path: Path) -> None:
     options: dict[str, Any] = {"cookie": COOKIE, "directory": tmp_path}
     with start_node(B, **options) as b, start_node(A, **options) as a:
         a.before_stop(hook)
+        close_only_when(mesh_of(a), lambda: A not in b.peers)
         stopping = threading.Thread(target=a.stop, kwargs={"timeout": 20.0})
         stopping.start()
         try:

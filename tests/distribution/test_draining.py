@@ -10,7 +10,7 @@ from otpy.discovery import Entry, Static
 from otpy.testing._assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
-from tests.helpers.sessions import end_session, open_session
+from tests.helpers.sessions import close_only_when, end_session, open_session
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 
@@ -67,6 +67,7 @@ def test_a_node_that_drained_is_not_dialed_until_it_is_started_anew(
     b = join(B, discovery=[watched])
     eventually(lambda: meshed(a, b))
     dialed = counted(b)
+    close_only_when(a.router, lambda: b.got("down"))
     a.router.stop()
     eventually(lambda: b.got("down"))
     assert [left.incarnation for left in b.router.dialing.left.values()] == [a.creation]
