@@ -1,14 +1,16 @@
 """Nodes and leaders for the tests of elections."""
 
 import time
+from contextlib import suppress
 from functools import partial
 
 import pytest
 
-from otpy import Global, Ok, Reply, StoreError, gen_server, start_node
+from otpy import AlreadyStarted, Global, Ok, Reply, StoreError, gen_server, pg, start_node
 from otpy.election import Leader, Memory, MemoryServer, Pg
 from otpy.election._memory import CHANGED
 from otpy.election._shared.jobs import Job
+from otpy.testing import eventually
 
 
 @pytest.fixture
@@ -119,10 +121,26 @@ def leader_class(election, log):
     return type("Job", (Recording,), {"log": log}, election=election)
 
 
+def await_one_view(nodes, election):
+    """Wait until all nodes know the same candidates of a ``Pg``, which has one leader only then."""
+    for node in nodes:
+        with node.attached(), suppress(AlreadyStarted):
+            pg.start(election.scope)
+
+    def view_of(node):
+        with node.attached():
+            return tuple(pg.get_members(election.name, scope=election.scope))
+
+    eventually(lambda: len(set(map(view_of, nodes))) == 1)
+
+
 @pytest.fixture
 def start(nodes):
     def start_on(node, module, who):
         with node.attached():
-            return gen_server.start(module, who)
+            pid = gen_server.start(module, who)
+        if isinstance(election := getattr(module, "election", None), Pg):
+            await_one_view(nodes, election)
+        return pid
 
     return start_on
