@@ -88,11 +88,18 @@ def call(plan: Plan, server) -> list[Figure]:
     return made
 
 
+class LargeCluster(Cluster):
+    """Fifty nodes need about 25 CPU seconds to connect, and ``Cluster`` waits for only 20."""
+
+    def whole(self, timeout=180):
+        super().whole(timeout)
+
+
 @with_postgres
 def idle(plan: Plan, server) -> list[Figure]:
     """What 50 idle nodes cost the database."""
     server.sql("CREATE EXTENSION pg_stat_statements")
-    with Cluster(plan.mesh * 5 // 3, cluster=server.url(), net_ticktime=60):
+    with LargeCluster(plan.mesh * 5 // 3, cluster=server.url(), net_ticktime=60):
         time.sleep(plan.rest)
         ((before,),), began = server.sql(STATEMENTS), time.monotonic()
         time.sleep(3 * plan.rest)
