@@ -46,9 +46,10 @@ def _import(code: str) -> float:
 
 def installed_size(name: str) -> int:
     """Bytes of a distribution's files, without the bytecode that Python compiles from them."""
-    files = {Path(str(file.locate())).resolve() for file in metadata.files(name) or ()}
-    if name == "otpy-actors":  # an editable install lists no sources
-        files.update(Path(otpy.__file__).parent.rglob("*"))
+    if name == "otpy-actors":  # the checkout is what runs, even if a wheel is installed too
+        files = set(Path(otpy.__file__).parent.rglob("*"))
+    else:
+        files = {Path(str(file.locate())).resolve() for file in metadata.files(name) or ()}
     return sum(file.stat().st_size for file in files if file.is_file() and file.suffix != ".pyc")
 
 
