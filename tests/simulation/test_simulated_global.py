@@ -52,16 +52,19 @@ class BothYield(g.Names):
     """The comparison that says whose claim goes is missing."""
 
     def _conflict(self, name: Any, pid: Pid) -> g.Effects:
-        mine = [own for own in self.table.get(name, {}) if own.node == self.node and own != pid]
-        lost = [self._lost(name, own, g.ExitPid(own, ("name_conflict", name, pid))) for own in mine]
-        return [effect for effects in lost for effect in effects]
+        effects: g.Effects = []
+        for own in [*self.table.get(name, {})]:
+            if own.node == self.node and own != pid:
+                effects += self._withdraw(name, own, "name_conflict")
+                effects.append(g.ExitPid(own, ("name_conflict", name, pid)))
+        return effects
 
 
 class LosersLiveOn(g.Names):
     """A loser gets no exit signal, nor the check of its name that follows ``Unwatch``."""
 
-    def _lost(self, name: Any, mine: Pid, fate: g.Effect) -> g.Effects:
-        effects = super()._lost(name, mine, fate)
+    def _conflict(self, name: Any, pid: Pid) -> g.Effects:
+        effects = super()._conflict(name, pid)
         return [effect for effect in effects if not isinstance(effect, (g.ExitPid, g.Unwatch))]
 
 
