@@ -43,6 +43,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy import sys as otp_sys
 from otpy._runtime._current import current
 from otpy.testing import Cluster, assert_receive, eventually
 from tests.helpers import programs
@@ -370,8 +371,10 @@ def a_start_function_exits() -> None:
 
 def a_large_request_times_out() -> None:
     pid = gen_server.start(Worker, None)
+    otp_sys.suspend(pid)  # or it might answer before the caller looks
     with pytest.raises(CallExit) as late:
         gen_server.call(pid, [lambda: None] * 3_000_000, 0.0)
+    otp_sys.resume(pid)
     logging.getLogger().error("%s", late.value)
 
 
