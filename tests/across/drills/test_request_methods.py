@@ -34,6 +34,7 @@ class Book(GenServer):
         @gen_server.request(raises=Twice)
         def add(self, numbers, note="", number=None):
             self.enter(numbers, number)
+            return note
 
         @gen_server.request
         def count(self, numbers):
@@ -69,11 +70,21 @@ def children():
     return [horde.child_spec(name="books", store=os.environ["STORE"])]
 
 
+def add(number):
+    if not IS_NEW:
+        return ask(number, Book.add(number))
+    try:
+        assert ask(number, Book.add("new", number)) == "new"
+    except NotHandled as error:
+        # An old server refuses a note that it would lose, but accepts the default.
+        assert "takes no argument 'note'" in error.reason[1]
+        ask(number, Book.add("", number))
+
+
 def order(number):
-    add = Book.add("new", number) if IS_NEW else Book.add(number)
-    ask(number, add)
+    add(number)
     with suppress(Twice):
-        ask(number, add)
+        add(number)
         raise AssertionError("the exception was not raised")
     try:
         assert not IS_NEW or ask(number, Book.count())
