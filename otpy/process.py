@@ -53,6 +53,10 @@ wheel for this build, so the extra "test" does not install, and on Windows you n
 A destructor may run late on this build. So close your files and sockets yourself, or pass them to
 ``own``.
 
+otpy calls ``greenlet.enable_optional_cleanup(False)`` on this build, because that cleanup can crash
+Python when a thread ends. If you use greenlets yourself, let them finish before their thread does,
+or they may never be freed.
+
 ## Versions of Python
 
 If you import a C extension that has not declared its support for free threading, Python turns the

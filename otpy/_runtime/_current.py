@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from otpy._system.forks import own_pid, register_at_fork
+from otpy._system.gil import IS_FREE_THREADED
 from otpy.terms._advice import NO_THREADS
 from otpy.terms.awaitables import CO_ASYNC_GENERATOR, CO_COROUTINE
 from otpy.terms.errors import Interruption, NodeForked, NodeStopped, ProcessExit, WouldBlockLoop
@@ -47,6 +48,13 @@ IS_ASYNC = CO_COROUTINE | CO_ASYNC_GENERATOR  # flags of a code object
 ITERATORS = ("horde.stored_states", "horde.watch")
 IMPORT = "<frozen importlib._bootstrap>"  # the file name of the frames that import a module
 CELL = os.path.join("IPython", "core", "interactiveshell.py")  # the file that runs notebook cells
+
+if IS_FREE_THREADED:
+    from greenlet import enable_optional_cleanup  # type: ignore[attr-defined]  # not in its stubs
+
+    # When a thread ends, greenlet looks for a leaked reference to its main greenlet, and drops it.
+    # Without the GIL, another thread may drop the same reference meanwhile, which crashes Python.
+    enable_optional_cleanup(False)
 
 
 def loop_getter() -> Callable[[], "asyncio.AbstractEventLoop | None"]:

@@ -12,7 +12,7 @@ from otpy._inspection.answers import answer
 from otpy._runtime._watch.interrupt import frames_of
 from tests.helpers import programs
 from tests.helpers.free_threads import needs_free_threads
-from tests.runtime import changing_stacks
+from tests.runtime import changing_stacks, ending_threads
 
 pytestmark = [needs_free_threads, pytest.mark.otpy_leaves_processes]
 WRITERS, ROUNDS = 3, 60
@@ -91,6 +91,12 @@ def test_reading_a_stack_collects_no_garbage():
 @pytest.mark.parametrize("hook", ["plain", "audited"])
 def test_reading_stacks_that_change_does_not_crash_python(hook):
     programs.run([sys.executable, changing_stacks.__file__, hook])
+
+
+@pytest.mark.always
+@pytest.mark.parametrize("work", ["crash_a_server", "outlive_a_thread"])
+def test_threads_that_end_do_not_crash_python(work):
+    programs.run([sys.executable, ending_threads.__file__, work])
 
 
 def test_no_count_is_lost(node):
