@@ -35,7 +35,7 @@ def outlive_a_thread():
 
 def main(work):
     logging.basicConfig(filename=os.devnull)
-    crash_a_server()
+    crash_a_server()  # both kinds of work need otpy's runtime to be loaded
     with ThreadPoolExecutor(THREADS) as pool:
         rounds = [pool.submit(work) for _ in range(ROUNDS)]
         for one in rounds:
