@@ -81,13 +81,11 @@ class HandlerThread:
     def _main(self) -> None:
         while True:
             self._work(block=True)
-            self._thread = None
-            if self._calls.empty():
-                return
-            with self._starting:  # a call came at the last moment: go on, if no other thread does
-                if self._thread is not None:
+            with self._starting:
+                self._thread = None
+                if self._calls.empty():
                     return
-                self._thread = threading.current_thread()
+                self._thread = threading.current_thread()  # a call came at the last moment
 
     def _work(self, block: bool) -> None:
         while True:
@@ -126,12 +124,14 @@ class HandlerThread:
         return done.wait(timeout)
 
     def leave(self, timeout: float) -> None:
-        """Wait as ``settle`` does, and end the thread if it has nothing left to do."""
-        thread = self._thread
-        if thread is None or not self.settle(timeout):
+        """Wait as ``settle`` does, and have the thread end once it has nothing left to do."""
+        with self._starting:
+            thread = self._thread
+        if thread is None:
             return
+        is_done = self.settle(timeout)
         self._calls.put(None)
-        if thread is not threading.current_thread():
+        if is_done and thread is not threading.current_thread():
             thread.join(timeout)
 
     def wait(self) -> None:

@@ -20,6 +20,8 @@ POLL_INTERVAL = 0.001  # seconds between two polls of them
 LONGEST_POLL = 0.02  # seconds that one poll counts at most: nothing ends while the machine stalls
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
+KERNEL = "otpy-kernel-"  # a thread's name is such a prefix and the name of its node
+STARTED_ON_DEMAND = ("otpy-blocking-", "otpy-telemetry-", "otpy-free-")
 ADVICE = (
     "start them with start_supervised or a link, stop them, or allow it with "
     "@pytest.mark.otpy_leaves_processes"
@@ -31,9 +33,13 @@ class Threads:
 
     def __init__(self) -> None:
         self._known = set(threading.enumerate())
-        # An older node, such as the default one, may need a thread of its pool at any time.
-        kernels = (one.name for one in self._known if one.name.startswith("otpy-kernel-"))
-        self._pools = {name.replace("otpy-kernel-", "otpy-blocking-", 1) for name in kernels}
+        # An older node, such as the default one, may start its other threads at any time. The
+        # thread for log handlers serves all nodes.
+        self._allowed = {"otpy-log"}
+        for thread in self._known:
+            if thread.name.startswith(KERNEL):
+                node = thread.name.removeprefix(KERNEL)
+                self._allowed.update(prefix + node for prefix in STARTED_ON_DEMAND)
 
     def left_behind(self) -> list[str]:
         """Return the test's threads that still run, as a list with one failure or none."""
@@ -44,7 +50,7 @@ class Threads:
         return sorted(
             thread.name
             for thread in threading.enumerate()
-            if thread not in self._known and thread.is_alive() and thread.name not in self._pools
+            if thread not in self._known and thread.is_alive() and thread.name not in self._allowed
         )
 
 
