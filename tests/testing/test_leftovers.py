@@ -1,12 +1,12 @@
 """The threads that count as left behind by a test."""
 
+import queue
 import threading
 from contextlib import contextmanager
 
 import pytest
 
 from otpy import Node
-from otpy._runtime import handlers
 from otpy._runtime.logger import LOG_THREAD
 from otpy.testing._leftovers import Threads
 
@@ -49,10 +49,17 @@ def test_a_thread_that_frees_objects_for_an_older_node_does_not_count():
         assert threads.left_behind() == []
 
 
-def test_a_handler_that_outlasts_the_stop_of_its_node_counts_only_while_it_runs(monkeypatch):
-    monkeypatch.setattr(handlers, "IDLE_TIMEOUT", 600)
+class QueueWithoutTimeout(queue.SimpleQueue):
+    """A queue that keeps its thread from ending just because it is idle."""
+
+    def get(self, block=True, timeout=None):
+        return super().get(block)
+
+
+def test_a_handler_that_outlasts_the_stop_of_its_node_counts_only_while_it_runs():
     threads = Threads()
     node = Node("newer@127.0.0.1")
+    node.events.handler_thread._calls = QueueWithoutTimeout()
     with slow_handler(node.events.handler_thread):
         with node:
             pass
