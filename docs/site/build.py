@@ -76,7 +76,9 @@ def add_moves(pages: dict[str, str]) -> None:
     """Leave a link at the old place of each page and heading in ``moved.txt``."""
     for old, new in re.findall(r"(?m)^(\w\S+) (\S+)$", (SITE / "moved.txt").read_text()):
         page, _, heading = old.partition("#")
-        target = posixpath.relpath(new, posixpath.dirname(page) or ".")
+        file, mark, anchor = new.partition("#")
+        place = page_of(posixpath.normpath(f"docs/{file}"))
+        target = posixpath.relpath(place, posixpath.dirname(page) or ".") + mark + anchor
         if heading:
             pages[page] += f"\n{{#{heading} .moved}}\nThis section [has moved]({target}).\n"
         else:

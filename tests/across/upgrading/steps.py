@@ -1,10 +1,11 @@
 """What the tests of ``docs/upgrading.md`` share.
 
-Each step of the page ends with its id in a comment, such as ``<!--none-as-ledger-->``. Its test
-names that id and the words that the step quotes, and runs once on 0.9 and once on this version::
+Each step of the page ends with its id in a comment, such as ``<!--short-ttl-->``. Its test
+names that id and the words that the step quotes, and runs once on the latest release and once on this
+version::
 
-    @step("none-as-ledger", error=("BadArgument", "is None"))
-    def test_none_is_no_ledger(release):
+    @step("short-ttl", error=("BadArgument", "is too short"))
+    def test_a_ttl_has_a_minimum(release):
         release.breaks(PROGRAM, prints="started")
         release.runs(MENDED, prints="started")
 
@@ -24,11 +25,10 @@ import pytest
 from tests.helpers.forking import NODE
 from tests.helpers.paths import DOCS
 from tests.helpers.programs import PYTHON, own_home
-from tests.helpers.releases import RELEASES, home_of
+from tests.helpers.releases import LATEST, home_of
 from tests.helpers.terminal import Terminal
 
 PAGE = DOCS / "upgrading.md"
-OLD = RELEASES["0.9"]
 RUN = ["-m", "otpy", "run", "shop:children"]
 PRELOAD = (*NODE, "otpy.cron", "otpy.horde")
 
@@ -39,7 +39,7 @@ class Step:
 
     id: str
     error: tuple[str, ...]  # the words that this version prints
-    warning: tuple[str, ...]  # the words that 0.9 prints
+    warning: tuple[str, ...]  # the words that the release prints
     tests: tuple[str, ...] = ()  # tests in other folders, as "file::function"
 
 
@@ -95,7 +95,7 @@ class Release:
     """
 
     def __init__(self, version, folder, folders, stack: ExitStack):
-        self.is_old = version == OLD
+        self.is_old = version == LATEST
         self.folder = folder
         # For all its programs. The test kit's own variables would make them nodes of a test.
         self.variables = {name: None for name in os.environ if name.startswith("OTPY_")}
@@ -145,7 +145,7 @@ class Release:
         return text
 
     def breaks(self, program, prints=(), **options):
-        """Check that a program succeeds with these words on 0.9, and fails on this version."""
+        """Check that a program succeeds with these words on the release, and fails now."""
         if self.is_old:
             return self.runs(program, prints, **options)
         return self.fails(program, **options)
@@ -156,21 +156,15 @@ class Release:
         terminal.process.terminate()
         return terminal.ends()
 
-    def serves_only_on_09(self, program, prints, **options):
-        """Check that a service ``serves`` on 0.9, and fails on this version."""
-        if self.is_old:
-            return self.serves(program, prints, **options)
-        return self.fails(program, **options)
-
 
 @pytest.fixture
 def releases(tmp_path, tmp_path_factory):
-    """0.9 and this version in one folder, for a test that upgrades or rolls back."""
+    """The release and this version in one folder, for a test that upgrades or rolls back."""
     with ExitStack() as stack:
-        yield [Release(one, tmp_path, tmp_path_factory, stack) for one in (OLD, "current")]
+        yield [Release(one, tmp_path, tmp_path_factory, stack) for one in (LATEST, "current")]
 
 
-@pytest.fixture(params=["current", pytest.param(OLD, id="0.9", marks=pytest.mark.full_run)])
+@pytest.fixture(params=["current", pytest.param(LATEST, id="released", marks=pytest.mark.full_run)])
 def release(request, tmp_path, tmp_path_factory):
     """Each of the two versions, in a case of its own."""
     with ExitStack() as stack:

@@ -9,7 +9,7 @@ import pytest
 from tests.across.upgrading.steps import PAGE, contains, steps_of_page
 from tests.helpers.paths import ROOT
 
-# The items of the two lists at the top only give the order of the steps, unless they have an id.
+# The items of the list at the top only give the order of the steps, unless they have an id.
 STEPS = {id: text for id, text in steps_of_page().items() if not id[0].isdigit()}
 
 
