@@ -1,7 +1,7 @@
 """What the tests of ``docs/upgrading.md`` share.
 
-Each step of the page ends with its id in a comment, such as ``<!--short-ttl-->``. Its test
-names that id and the words that the step quotes, and runs once on the latest release and once on this
+Each step of the page ends with its id in a comment, such as ``<!--short-ttl-->``. Its test names
+that id and the words that the step quotes, and runs once on the latest release and once on this
 version::
 
     @step("short-ttl", error=("BadArgument", "is too short"))
