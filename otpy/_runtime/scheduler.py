@@ -15,12 +15,14 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
+from sys import gettrace
 from typing import TYPE_CHECKING, Any, Protocol, get_args
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from otpy._runtime._current import THREAD
 from otpy._runtime._wakeups import Wakeup
+from otpy._runtime._watch.suspended_code import DEBUGGER, prepare_stack, tool_name
 from otpy._runtime.logger import logger
 from otpy._runtime.marks import begins_process, runs_processes
 from otpy._runtime.ports import Clock
@@ -150,6 +152,8 @@ class GreenProcess(Process):
         self.waiting = mode
         self.steps = 0
         self.body = getcurrent()
+        if tool_name(DEBUGGER) or gettrace():
+            prepare_stack()
         free = sched.free
         (free.pop() if free else sched.root).switch()
         self.body = None
@@ -167,6 +171,8 @@ class GreenProcess(Process):
         self.steps = 0
         self.body = getcurrent()
         sched.ready.append(self)
+        if tool_name(DEBUGGER) or gettrace():
+            prepare_stack()
         free = sched.free
         (free.pop() if free else sched.root).switch()
         self.body = None

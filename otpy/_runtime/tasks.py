@@ -18,6 +18,7 @@ from otpy._runtime._ending.origins import ORIGIN, Origin, terms_of
 from otpy._runtime._ending.stray_tasks import StrayTasks
 from otpy._runtime._loop_timers import LoopTimer, call_later, is_frozen_time
 from otpy._runtime._wakeups import call_from_thread, finish_future
+from otpy._runtime._watch.suspended_code import DEBUGGER, prepare_stack, tool_name
 from otpy._runtime.framework import JOINED, WrappedLoop, scoped
 from otpy._runtime.logger import LOG_THREAD, logger
 from otpy._runtime.process_state import ANY, RUNNING, LastWork, LoopInterface
@@ -580,6 +581,8 @@ def _have_awaited[T](code: SyncCode, awaitable: Awaitable[T]) -> T:
         if is_coroutine(awaitable):
             awaitable.close()
         raise greenlet.GreenletExit
+    if tool_name(DEBUGGER) or sys.gettrace():
+        prepare_stack()
     assert code.parent is not None
     value: T = code.parent.switch(awaitable)
     return value
