@@ -79,6 +79,13 @@ def test_generated_code_belongs_to_its_module() -> None:
     assert is_own(generated, "tests")
 
 
+def test_the_generated_code_of_libraries_and_named_tuples_is_not_the_user_s() -> None:
+    for module in ("namedtuple_Dropped", "pluggy"):
+        space: dict[str, Any] = {"here": here, "__name__": module}
+        exec("def generated(): return here()", space)
+        assert not is_own(space["generated"](), "tests")
+
+
 def test_code_of_a_prompt_is_the_user_s() -> None:
     space: dict[str, Any] = {"here": here, "__name__": "__main__"}
     exec("def typed(): return here()", space)

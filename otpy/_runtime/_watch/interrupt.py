@@ -176,7 +176,10 @@ def is_own(frame: FrameType, package: str) -> bool:
     path = frame.f_code.co_filename
     if path.startswith("<") and not path.startswith("<frozen "):
         # Generated code, such as a dataclass's __init__: use its module's file. A prompt has none.
-        path = str(frame.f_globals.get("__file__") or "")
+        name = str(frame.f_globals.get("__name__", "__main__"))
+        if name not in sys.modules:
+            return False  # the ``__new__`` of a named tuple, which otpy and libraries call too
+        path = str(frame.f_globals.get("__file__") or getattr(sys.modules[name], "__file__", ""))
     if path.startswith(OTPY):
         return False
     if any(part in path for part in INSTALLED):
