@@ -12,6 +12,7 @@ to the process are dropped, whatever its body still does.
 from collections import deque
 from collections.abc import Callable, Container, Coroutine, Mapping, Reversible
 from contextlib import AbstractContextManager, nullcontext
+from math import inf
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, TypeGuard
 
 import msgspec
@@ -25,6 +26,7 @@ from otpy._runtime._ending.phases import (
     linger,
     runs_code,
 )
+from otpy._runtime.marks import uninterrupted
 from otpy._runtime.traces import TRACING, Trace
 from otpy.terms.errors import NotHandled, ProcessExit
 from otpy.terms.handover import tag_with, unhandled
@@ -411,6 +413,7 @@ class Process:
         "is_busy",
         "is_taking_reply",
         "kind",
+        "leave_by",
         "limit",
         "links",
         "mailbox",
@@ -462,6 +465,7 @@ class Process:
         self.may_send = True
         self.reason: Any = None
         self.ending = NOT_ENDING
+        self.leave_by = inf  # when the supervisor that has asked it to stop will kill it
         # The lingering work of a dead process that also waits for this one's code.
         self.part_of: LingeringWork | None = None
         self.offload_tag = 0  # the tag of the offloaded call that runs user code now
@@ -838,6 +842,8 @@ class Process:
     def _on_leave(self, signal: Leave) -> Effects:
         if self.ending is NOT_ENDING:
             self.ending = Ending("asked")
+        if signal.seconds is not None:
+            self.leave_by = self.node.clock.now() + signal.seconds
         if self.term is not None:
             self.node.interruptions.watch_asked(self, signal.sender, signal.seconds)
         effects = behaviour_of(self).begin_shutdown(signal)
@@ -1052,6 +1058,7 @@ class Process:
                 self.take_reply(called[0], False, ("nodedown", peer))
         return effects
 
+    @uninterrupted
     def die(self, reason: Any, is_kill: bool = False, is_by_signal: bool = False) -> Effects:
         """Mark the process as dead and return the signals that follow.
 
@@ -1087,6 +1094,7 @@ class Process:
         self.abandon()
         return effects
 
+    @uninterrupted
     def announce(self) -> list[Signal]:
         """Release the names, then return the signals that announce the death."""
         self.ending = ENDED if self.ending.reason is None else Ending("ended", self.ending.reason)

@@ -6,17 +6,19 @@
 | asked     | is being shut down, and may finish its callback        | any later phase            |
 | answering | the same, even in a ``sleep``: see ``may_leave_in``    | any later phase            |
 | overdue   | has used up its time, and leaves its present wait      | asked, lingering, ended    |
-| spared    | lingers for as long as its supervisor waits            | lingering (a kill), ended  |
+| spared    | lingers for its time to stop, plus ``orphan_grace``    | lingering (a kill), ended  |
 | lingering | lingers for ``orphan_grace`` at most                   | ended                      |
 | ended     | is gone: its names are free, and its links have fired  |                            |
 
 A process *lingers* if it has a name in the cluster or holds a term, and dies while code still runs
 for it. It is dead, but its names stay taken, and its links and monitors wait. That code is its own,
-or that of the processes, pool calls and OS processes that end with it.
+or that of the processes, pool calls and OS processes that end with it. A lingering process has its
+own timer, because its supervisor may have no limit, or may be killed while it waits.
 """
 
 from collections.abc import Sequence
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Literal, cast
 
 import msgspec
@@ -28,6 +30,8 @@ from otpy.terms.signals import ExitSignal, Signal
 
 if TYPE_CHECKING:
     from otpy._runtime.process_state import Process
+
+SPARED_TIME = 5.0  # seconds for which a process is spared if nothing limits its time to stop
 
 
 class Ending(msgspec.Struct, frozen=True):
@@ -135,9 +139,11 @@ class LingeringWork:
             if dead.pid in orphan.ancestors:
                 self.add_process(orphan)
 
-    def begin_grace(self) -> None:
-        """Start the timer that gives up waiting for the code after ``orphan_grace`` seconds."""
-        self.holder.node.timers.call_later(self.holder.node.orphan_grace, self._grace_over)
+    def begin_grace(self, delay: float = 0.0) -> None:
+        """Give up waiting for the code when ``delay`` and then ``orphan_grace`` have passed."""
+        node = self.holder.node
+        due = node.clock.now() + delay + node.orphan_grace
+        node.timers.arm(due, node.new_ref(), self.holder.pid, action=self._grace_over)
 
     def _grace_over(self) -> None:
         if any(getattr(entry, "time_to_leave", 0) for entry in self.left()):
@@ -201,9 +207,15 @@ def linger(dead: "Process", effects: list[Signal], is_kill: bool) -> bool:
     dead.ending = Ending("spared" if is_spared else "lingering", dead.ending.reason, own)
     for term in terms:
         term.end(partial(own.over, term))
-    if not is_spared:
-        own.begin_grace()
+    own.begin_grace(_time_to_stop(dead) if is_spared else 0.0)
     return True
+
+
+def _time_to_stop(dead: "Process") -> float:
+    """Return the seconds until a process's ``shutdown`` time or a stop's deadline is over."""
+    stop = dead.node.deadline.time_of([dead.pid])
+    until = min(dead.leave_by, inf if stop is None else stop.until)
+    return SPARED_TIME if until == inf else max(0.0, until - dead.node.clock.now())
 
 
 def _ends_with(proc: "Process", dead: "Process") -> bool:
