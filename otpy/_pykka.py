@@ -114,6 +114,13 @@ class Handled(BaseException):
     """Raised to leave Pykka's loop, when it has handled one message and asks for the next."""
 
 
+class OwnEnvelope(Envelope[Any]):
+    """What an actor has told itself."""
+
+    __slots__ = ()
+    is_own = True
+
+
 class Inbox:
     """The actor's inbox, which adds each message to the process's mailbox."""
 
@@ -132,8 +139,8 @@ class Inbox:
         if not self._expect(envelope):
             return
         proc = self._proc
-        if THREAD.proc is proc:
-            proc.own_cast = envelope
+        if THREAD.proc is proc and envelope.reply_to is None:
+            proc.own_cast = envelope = OwnEnvelope(envelope.message)
         if proc.limit is None:
             send_to(proc, envelope)
         elif isinstance(envelope.message, _ActorStop):
@@ -340,7 +347,7 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
 
     @classmethod
     def _otpy_is_cast(cls, item: Any) -> bool:
-        is_told = type(item) is Envelope and item.reply_to is None  # pyright: ignore[reportUnknownArgumentType]
+        is_told = _of_pykka(item) and item.reply_to is None
         return is_told or super()._otpy_is_cast(item)
 
     def _otpy_attach(self, proc: Process, arg: Any) -> None:

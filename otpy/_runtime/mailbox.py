@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
-from otpy._runtime.process_state import Call, Cast, Process, System, Timed, TracedCast, behaviour_of
+from otpy._runtime.process_state import Call, Cast, Process, System, Timed, behaviour_of
 from otpy.terms.messages import NOTICES
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
@@ -55,17 +55,17 @@ def count_casts(proc: Process, has_crashed: bool) -> int:
     tick of a timer. So when a server is stopped, such a cast does not count if it is the only one.
     """
     casts = list(filter(behaviour_of(proc).is_cast, queued(proc)))
-    is_next_step = not has_crashed and len(casts) == 1 and _is_copy_of(casts[0], proc.own_cast)
+    is_next_step = not has_crashed and len(casts) == 1 and _is_own(casts[0])
     return 0 if is_next_step else len(casts)
 
 
-def _is_copy_of(item: Any, sent: Any) -> bool:
-    """Return whether an item is the one that was sent, or its traced or packed form."""
-    if item is sent or type_of(sent) is not Cast or not issubclass(type_of(item), Cast):
-        return item is sent
-    if type_of(item.request) is Sealed:
-        return item.request.value is sent.request
-    return type_of(item) is TracedCast and item.request is sent.request
+def count_casts_of_others(proc: Process) -> int:
+    """Return how many casts wait for a server that it has not sent to itself."""
+    return sum(not _is_own(item) for item in filter(behaviour_of(proc).is_cast, queued(proc)))
+
+
+def _is_own(cast: Any) -> bool:
+    return getattr(cast, "is_own", False)  # Pykka's own envelopes lack the attribute
 
 
 def dropped_text(count: int, what: str = "message") -> str:

@@ -85,16 +85,17 @@ class Call(msgspec.Struct):
 
 
 class Cast(msgspec.Struct):
-    """A request without an answer."""
+    """A request without an answer. It ``is_own`` if the server has sent it to itself."""
 
     request: Any
+    is_own: bool = False
 
 
 class TracedCall(Call):
     trace: Trace
 
 
-class TracedCast(Cast):
+class TracedCast(Cast, kw_only=True):
     trace: Trace
 
 
@@ -983,7 +984,8 @@ class Process:
         request = signal.request
         trace = None if signal.trace is None else Trace(signal.trace, self.node.clock.now())
         if isinstance(signal, CastSignal):
-            return Cast(request) if trace is None else TracedCast(request, trace)
+            own = signal.sender == self.pid
+            return Cast(request, own) if trace is None else TracedCast(request, own, trace=trace)
         from_ = From(signal.sender, signal.ref.number, self.pid)
         if signal.kind != "call":
             return System(from_, signal.kind, request)
@@ -1075,6 +1077,8 @@ class Process:
             # An isolated process appears to exit by itself when its OS process is killed.
             may_be_killed = is_kill or is_by_signal or self.os_process is not None
             self.node.counts.count_dropped(self, may_be_killed)
+        if self.node.deadline.has_begun:
+            self.node.deadline.lost_casts.note_end(self)
         server = self.server
         effects: list[Signal] = [] if server is None else server.last_signals()
         lingers = linger(self, effects, is_kill)

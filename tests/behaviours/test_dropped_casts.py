@@ -441,10 +441,10 @@ if __name__ == "__main__":
 
 @pytest.mark.skipif(sys.platform == "win32", reason="sends SIGTERM")
 @pytest.mark.parametrize("isolated", [False, True])
-def test_a_deploy_logs_the_count_and_keeps_its_exit_code(tmp_path, isolated):
+def test_a_deploy_logs_the_count_and_exits_with_4(tmp_path, isolated):
     (tmp_path / "service.py").write_text(SERVICE.format(isolated=isolated))
     with Terminal([PYTHON, "service.py"], cwd=tmp_path, env=own_home(tmp_path)) as service:
         service.prints("busy", "sent")
         service.process.send_signal(signal.SIGTERM)
-        service.ends(0)
+        service.ends(4)
     assert re.search(r"WARNING.*dropping 37 unhandled casts to __main__\.Mailer", service.text)

@@ -10,7 +10,7 @@ from typing import Any
 
 from otpy._behaviours._loop import BehaviourLoop
 from otpy._runtime._current import current_or_none, running_loop
-from otpy._runtime.mailbox import count_casts, queued
+from otpy._runtime.mailbox import count_casts, count_casts_of_others, queued
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Cast, Process, is_task
 from otpy._runtime.reports import called
@@ -64,6 +64,16 @@ class Casts:
                 yield f"a cast that {title(loop)} has not finished"
             if count := _waiting_casts(loop):
                 yield casts_to(loop, count)
+
+    def are_all_own(self) -> bool:
+        """Return whether only those casts are unfinished that servers have sent to themselves."""
+        for loop in self._active(list(self.node.procs.values())):
+            if count_casts_of_others(loop.proc) or _held_casts(loop):
+                return False
+            is_looping = loop.proc in self._endless or any(map(loop.is_cast, queued(loop.proc)))
+            if _is_handling_cast(loop) and not is_looping:
+                return False
+        return True
 
     def _active(self, procs: list[Process]) -> list[BehaviourLoop]:
         loops = [x.server for x in procs if x.is_busy or x.mailbox or x.held or x.deferred]
@@ -129,8 +139,12 @@ def casts_to(loop: BehaviourLoop, count: int) -> str:
 
 
 def _waiting_casts(loop: BehaviourLoop) -> int:
+    return _held_casts(loop) + count_casts(loop.proc, has_crashed=False)
+
+
+def _held_casts(loop: BehaviourLoop) -> int:
     held: int = loop.module._otpy_held_casts() if loop.supervises else 0
-    return held + count_casts(loop.proc, has_crashed=False)
+    return held
 
 
 def _is_handling_cast(loop: BehaviourLoop) -> bool:

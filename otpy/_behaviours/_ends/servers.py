@@ -85,6 +85,10 @@ class Ending:
                 found.append(casts_to(loop, count))
         return found
 
+    def has_lost_only_own_casts(self) -> bool:
+        is_ended = not any(loop.proc.alive for loop in self._asked)
+        return is_ended and self.casts.are_all_own() and not self.node.deadline.lost_casts.text()
+
 
 def _needs_stop(loop: BehaviourLoop) -> bool:
     return not loop.is_internal and loop.has_terminate and may_finish(loop) and can_run(loop.proc)
@@ -197,7 +201,11 @@ def _finish_unsupervised(node: Node) -> None:
         ending.casts.wait(lambda: until)
     if losses := ending.losses():
         text = f"{node.name} has stopped, and has lost {listed(losses)}"
-        deadline.report_loss(LOG, f"{text}. To wait longer, raise {deadline.setting_for(me)}")
+        text += f". To wait longer, raise {deadline.setting_for(me)}"
+        if ending.has_lost_only_own_casts():
+            LOG.warning("%s", text)
+        else:
+            deadline.report_loss(LOG, text)
 
 
 def _is_unsupervised(loop: BehaviourLoop) -> bool:

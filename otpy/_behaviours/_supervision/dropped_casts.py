@@ -1,7 +1,7 @@
 """The log lines about the casts that are lost when a supervisor stops its children.
 
-A caller gets an error when its server stops, but nobody else would learn of a lost cast. The lines
-are not recorded as losses of the program's stop, so they do not change the exit code.
+A caller gets an error when its server stops, but nobody else would learn of a lost cast. What
+they mean for the program's exit code is decided in ``_runtime/_ending/lost_casts.py``.
 """
 
 import logging
@@ -16,7 +16,7 @@ from otpy._runtime._test_program import is_test_program
 from otpy._runtime.limits import described
 from otpy._runtime.logger import logger
 from otpy._runtime.mailbox import dropped_text
-from otpy._runtime.process_state import Process
+from otpy._runtime.process_state import Process, behaviour_of
 from otpy._runtime.reports import with_report
 from otpy.terms.names import Global
 from otpy.terms.texts import shown
@@ -79,11 +79,13 @@ def _has_both_kinds(sender: Process, name: object) -> bool:
 
 
 def note_cast_to_nobody(sender: Process, server: object) -> None:
-    """Log the first cast of a server in a stopping tree that has found no receiver."""
-    loop = sender.server
+    """Count a cast that has found no receiver in a stop, and log the first of each server."""
+    loop, deadline = sender.server, sender.node.deadline
+    if deadline.has_begun and not behaviour_of(sender).is_internal:
+        deadline.lost_casts.note_cast_to_nobody(server)
     if not isinstance(loop, BehaviourLoop) or loop.is_internal or loop.has_lost_cast:
         return
-    if sender.node.deadline.is_stopping(sender.pid):
+    if deadline.is_stopping(sender.pid):
         loop.has_lost_cast = True
         LOG.log(_level(), CAST_TO_NOBODY, described(sender), shown(server))
 

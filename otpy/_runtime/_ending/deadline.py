@@ -24,6 +24,7 @@ from contextlib import contextmanager
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from otpy._runtime._ending.lost_casts import LostCasts
 from otpy._runtime.logger import Logger
 from otpy._runtime.process_state import Process, behaviour_of
 from otpy.terms.pid import Pid
@@ -179,7 +180,9 @@ class Deadline:
         # a test turns this off.
         self.waits_for_tasks = True
         self._restarting: set[Pid] = set()  # supervisors that are stopping a sibling after a crash
+        self.has_begun = False  # True once the whole node is being stopped
         self.losses: list[str] = []
+        self.lost_casts = LostCasts()
         self.killed: set[Pid] = set()  # processes that a loss has named
         self.killed_with_tree: set[Pid] = set()  # one loss stands for all processes of a tree
 
@@ -198,6 +201,7 @@ class Deadline:
                 self._earlier.pop(pid, None)
                 self.kept_by.discard(pid)
         if tree is None:
+            self.has_begun = True
             self._limit = min(self._limit, self._after(seconds, setting))
         else:
             self._earlier[tree] = self._after(seconds, setting)

@@ -148,7 +148,8 @@ class Router(InternalServer[RouterState]):
                 for route in state.machine.busy:
                     if route.has_casts:
                         why = f"this node stops, and the server was not reached: {_cause(route)}"
-                        _report(Dropped(route, route.length, why))
+                        is_own = state.targets.has_only_own_casts(route.key)
+                        _report(Dropped(route, route.length, why), is_own)
                 return Reply(None)
             case _:
                 return super().handle_call(request, from_, state)
@@ -343,10 +344,14 @@ def _cause(route: Route) -> str:
     return route.cause or STARTING
 
 
-def _report(dropped: Dropped) -> None:
+def _report(dropped: Dropped, is_own: bool = False) -> None:
     what = described(dropped.route.key[0], dropped.route.child)
     count, verb = ("1 cast", "is") if dropped.count == 1 else (f"{dropped.count} casts", "are")
-    current().node.deadline.report_loss(LOG, f"{count} to {what} {verb} given up: {dropped.why}")
+    text = f"{count} to {what} {verb} given up: {dropped.why}"
+    if is_own:  # the next step of a loop, which does not change the exit code
+        LOG.warning("%s", text)
+    else:
+        current().node.deadline.report_loss(LOG, text)
 
 
 def _drain(is_last: bool, _reason: Any, seconds: float) -> None:

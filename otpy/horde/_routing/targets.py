@@ -50,7 +50,7 @@ class WaitingCast(NamedTuple):
 class Backlog:
     """The casts from this node that one server has not acknowledged yet."""
 
-    __slots__ = ("added", "child", "key", "lost", "routed", "senders", "unseen", "waiters")
+    __slots__ = ("added", "child", "key", "lost", "own", "routed", "senders", "unseen", "waiters")
 
     def __init__(self, key: Key, child: KeyedChild) -> None:
         self.key = key
@@ -60,6 +60,7 @@ class Backlog:
         self.lost = 0  # casts that were refused or dropped, and that the router has yet to report
         self.waiters: OrderedDict[object, WaitingCast] = OrderedDict()
         self.added = 0
+        self.own = 0  # how many of the latest casts in a row the server has sent to itself
         self.senders: deque[Pid] = deque()  # the sender of each cast, the oldest first
 
     @property
@@ -109,7 +110,7 @@ class Targets:
                 backlog.lost += 1
                 self.changed[backlog] = None
             elif not waits:
-                self._add(backlog, me.pid, body)
+                self._add(backlog, me.pid, body, is_own)
                 if verdict == "evict" and len(backlog.unseen) > size:
                     # Drop the oldest cast here. The router trims the casts that it has collected.
                     backlog.unseen.popleft()
@@ -151,6 +152,11 @@ class Targets:
             return place.number <= place.backlog.added - place.backlog.length
 
     # Methods that the router calls.
+
+    def has_only_own_casts(self, key: Key) -> bool:
+        with self.lock:
+            backlog = self.backlogs.get(key)
+            return backlog is not None and backlog.own >= backlog.length
 
     def take_changed(self) -> dict[Backlog, None]:
         with self.lock:
@@ -266,8 +272,9 @@ class Targets:
         route = self.routes.get(backlog.key)
         return limit_of_class(backlog.child) if route is None else route.limit
 
-    def _add(self, backlog: Backlog, sender: Pid, body: bytes) -> None:
+    def _add(self, backlog: Backlog, sender: Pid, body: bytes, is_own: bool = False) -> None:
         backlog.added += 1
+        backlog.own = backlog.own + 1 if is_own else 0
         backlog.senders.append(sender)
         backlog.unseen.append(body)
         self.changed[backlog] = None

@@ -425,6 +425,8 @@ class Program(Host):
             what = ", ".join(late[:SHOWN_PROCESSES]) or unnamed
             verb = "killed" if self.are_late_killable else "gave up"
             texts.insert(0, f"{verb} after {self.shutdown:g} s: {what}")
+        if not texts and (casts := deadline.lost_casts.text()):  # other losses may include them
+            texts.append(casts)
         if self.orphan is not None:
             cause = f"stopped by --exit-on-orphan: {one_line(self.orphan)}"
             return self._say(ORPHANED, "; ".join([cause, *texts]))
