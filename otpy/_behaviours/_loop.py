@@ -28,7 +28,7 @@ from otpy._behaviours._methods import MethodCall
 from otpy._behaviours._orderly_end import OrderlyEnd
 from otpy._behaviours._singleton import standby as _standby
 from otpy._behaviours._singleton.holders import allowance_of, is_cluster_wide
-from otpy._behaviours._singleton.lost_lease import LostLease
+from otpy._behaviours._singleton.lost_lease import LostLease, presumed_loss, works_under_lease
 from otpy._behaviours._sys_protocol import LEAVE, Debug
 from otpy._behaviours.results import NoReply, Reply, Stop
 from otpy._runtime._current import is_cancelled
@@ -300,6 +300,7 @@ class BehaviourLoop:
         "arg",
         "as_child",
         "debug",
+        "has_lease",
         "has_lost_cast",
         "holds_since",
         "idle_timeout",
@@ -340,6 +341,7 @@ class BehaviourLoop:
         self.holds_since: float | None = None
         self.suspended = False
         self.standby: _standby.Standby | None = None
+        self.has_lease = False  # True if each callback needs the lease of a term
         self.lost_lease: LostLease | None = None
         self.orderly_end: OrderlyEnd | None = None
         self.is_terminating = False
@@ -518,9 +520,19 @@ class BehaviourLoop:
 
     def hold_work(self, notice: Exit | None) -> None:
         """Hold messages back from now on, because a lease is lost. Any thread may call this."""
-        if self.lost_lease is None:
+        if self.lost_lease is None or self.lost_lease.lapsed is not None:
             self.lost_lease = LostLease(self.proc, notice)
             self.special = True
+
+    def needs_lease(self) -> bool:
+        return not self.is_internal and works_under_lease(self.proc)
+
+    def check_lease(self) -> None:
+        """Hold messages back if a lease has lapsed, even if no exit signal has said so yet."""
+        if self.lost_lease is None and (lost := presumed_loss(self.proc)) is not None:
+            with self.proc.owned:  # the signal is handled under this lock
+                self.lost_lease = self.lost_lease or lost
+            lost.check_later()
 
     def release_work(self) -> None:
         lost, self.lost_lease = self.lost_lease, None
@@ -565,7 +577,7 @@ class BehaviourLoop:
         """Update ``special`` after suspension, standby or debugging began or ended."""
         self.special = self.suspended or self.standby is not None or self.debug is not None
         # Read these last, because another thread may set them together with ``special``.
-        if self.lost_lease is not None or self.orderly_end is not None:
+        if self.has_lease or self.lost_lease is not None or self.orderly_end is not None:
             self.special = True
         if self.proc.limit is not None:
             self.proc.limit.is_holding = self.suspended or self.standby is not None
@@ -575,6 +587,8 @@ class BehaviourLoop:
         proc = self.proc
         if self.name is not None and is_cluster_wide(self.name):
             self.holds_since = proc.node.clock.now()
+        if proc.term is not None and self.needs_lease():
+            self.has_lease = self.special = True
         proc.begin_callback()
         proc.node.stalls.expect(self.stall_limit)
 
@@ -646,8 +660,11 @@ class BehaviourLoop:
         if kind is System or (kind is Exit and self.of_parent(item)):
             return NOW
         if not self.suspended and self.standby is None:
+            if self.has_lease:
+                self.check_lease()
             if self.lost_lease is None or self.lost_lease.admits(item):
                 return NOW
+            self.lost_lease.holds_continue |= kind is Continued
             if kind is TimedOut:
                 self.idle_timeout = None
         later = None
@@ -681,6 +698,8 @@ class BehaviourLoop:
         if (end := self.orderly_end) is not None and end.is_over():
             self.stop(end.reason, None)
         self.proc.leave(SLEEP if end is None else ANY)
+        if self.has_lease:
+            self.check_lease()
 
     def completed(self, result: Any) -> Any:
         """Return a callback's result. A server that cannot await a coroutine waits for it here."""

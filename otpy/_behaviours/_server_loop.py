@@ -10,6 +10,7 @@ from otpy._behaviours._callback_module import CallbackModule
 from otpy._behaviours._loop import NOW, BehaviourLoop, Continued
 from otpy._behaviours._methods import MethodCall, Methods, call_method, cast_method
 from otpy._behaviours._singleton.holders import allowance_of
+from otpy._behaviours._singleton.lost_lease import LostLease
 from otpy._behaviours._singleton.ticks import lease_for
 from otpy._behaviours._ticker import Ticker, stall_time
 from otpy._behaviours.results import (
@@ -322,16 +323,18 @@ class Loop(BehaviourLoop):
                 proc.yield_now()
             self.between_callbacks()
             arg = pending.pop()
+            if self.lost_lease is not None and self._holds_chain(self.lost_lease, arg):
+                break
             self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
-            if self.lost_lease is not None:
-                self._hold_chain(pending)
         self.continuations = None
         return None
 
-    def _hold_chain(self, pending: list[Any]) -> None:
+    def _holds_chain(self, lost: LostLease, arg: Any) -> bool:
         """Hold back the rest of a chain that began before a lease was lost."""
-        if pending and self.lost_lease is not None and not self.lost_lease.is_noticed:
-            hold(self.proc, Continued(("continue", pending.pop())))
+        if not lost.is_noticed:
+            lost.holds_continue = True
+            hold(self.proc, Continued(("continue", arg)))
+        return not lost.is_noticed
 
     async def _go_on_async(self, pending: list[Any]) -> None:
         proc = self.proc
@@ -340,11 +343,11 @@ class Loop(BehaviourLoop):
                 await proc.yield_async()
             self.between_callbacks()
             arg = pending.pop()
+            if self.lost_lease is not None and self._holds_chain(self.lost_lease, arg):
+                break
             rest = self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
             if rest is not None:
                 await rest
-            if self.lost_lease is not None:
-                self._hold_chain(pending)
         self.continuations = None
 
 

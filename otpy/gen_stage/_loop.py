@@ -125,6 +125,9 @@ class StageLoop(DrainingLoop):
     def prepare_exit(self, sender: Pid) -> None:
         """Finish the queued events even after a lost lease, because no successor gets them."""
 
+    def needs_lease(self) -> bool:
+        return False  # for the same reason
+
     def _request(self, item: Any) -> Any:
         """Handle a request of ``gen_stage``'s functions; the caller of a call gets an answer."""
         request = item.request

@@ -162,5 +162,6 @@ def stop_if_lost(loop: "BehaviourLoop", request: System) -> None:
     if any(isinstance(term, NameTerm) and term.must_stop(request) for term in held):
         loop.stop(request.request, None)
     with proc.owned:  # a further loss is signalled under this lock
-        if not has_lost_lease(proc):
+        is_presumed = loop.lost_lease is not None and loop.lost_lease.lapsed is not None
+        if is_presumed or not has_lost_lease(proc):
             loop.release_work()

@@ -296,6 +296,9 @@ class Term:
         for proc, starter in self.members.copy().items():
             if starter is self.holder and proc.ending.phase == "running":
                 _signal(starter, proc)
+        # The others get their signals from their starters, which may hang.
+        for proc in filter(_blocks, self._nested_members()):
+            self.holder.node.interruptions.watch_asked(proc, self.holder.pid, None)
 
     def _nested_members(self) -> Iterator[Process]:
         for proc in self.members.copy():
