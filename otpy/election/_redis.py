@@ -8,8 +8,8 @@ make it safe, although Redis may lose what it has answered:
 - A token is greater than the one in the hash, than any that the candidate has seen, and at least
   the server's time in microseconds. So tokens grow when the data is lost, too.
 - If a term may have been forgotten, nobody is elected for one ttl. That is so if the hash was
-  written by another run of the server (a restart or a failover), if it is missing although the
-  candidate has seen it, and if it is missing and the server has just started.
+  written by another run of the server (a restart or a failover), and if it is missing, because a
+  new name looks like one that ``FLUSHDB`` has removed.
 
 A server that has reached ``maxmemory`` refuses ``HSET``, unless the script has written before,
 because a script must not stop halfway. So the script first deletes a field that does not exist.
@@ -48,7 +48,7 @@ MICROSECONDS = 1_000_000
 # Returns whether the request was granted, the holder, the token, and the time until a take-over.
 SCRIPT: Final = """
 local key, what, candidate, server = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
-local ttl, given, uptime = tonumber(ARGV[4]), tonumber(ARGV[5]), tonumber(ARGV[6])
+local ttl, given = tonumber(ARGV[4]), tonumber(ARGV[5])
 local clock = redis.call('TIME')
 local now = clock[1] * 1000000 + clock[2]
 local row = redis.call('HMGET', key, 'format', 'candidate', 'token', 'until', 'server', 'blocked')
@@ -65,7 +65,7 @@ end
 local function text(number) return string.format('%.0f', number) end
 if what == 'acquire' then
     if row[5] ~= server then
-        blocked = now + ttl - ((row[5] or given > 0) and 0 or uptime)
+        blocked = now + ttl
         set('format', 1, 'server', server, 'blocked', text(blocked))
     end
     if blocked <= now and (holder == '' or holder == candidate) then
@@ -99,10 +99,12 @@ class Redis(ServerElection):
     ``url`` may also be a function that returns the URL for each connection. A Redis Cluster must
     have one shard. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
 
-    Redis may forget a lease when it restarts, so after every start of Redis, candidates wait one
-    ``ttl`` for that lease to expire. After a failover, two processes lead only if the old primary
-    is cut off together with the leader and still accepts writes. Fencing tokens follow Redis's
-    clock, so they keep growing after a loss of data, unless that clock is set back.
+    Redis may forget a lease, for example in a restart or a ``FLUSHDB``. So after every start of
+    Redis, and whenever the election's record is missing, candidates wait one ``ttl`` for that lease
+    to expire. A new name has no record either, so its first leader waits too. After a failover, two
+    processes lead only if the old primary is cut off together with the leader and still accepts
+    writes. Fencing tokens follow Redis's clock, so they keep growing after a loss of data, unless
+    that clock is set back.
 
     An election goes on while Redis has reached ``maxmemory``, but ``Cron`` does not: it starts no
     job, and ``cron.add`` raises ``StoreError``. All of otpy's keys begin with ``otpy:``, and never
@@ -217,11 +219,9 @@ class RedisStore(SharedStore["Primary"]):
         needs_info = calls[0].what in ("acquire", "holder")
         connection = (primary.inspected if needs_info else primary.connected)(job.until)
         server = connection.info.get("run_id", "")
-        seconds = int(connection.info.get("uptime_in_seconds", 0))
-        uptime = max(0, seconds - 1) * MICROSECONDS  # the seconds may be rounded up
         ttl = round(self.ttl * MICROSECONDS)
         commands = [
-            ("EVAL", SCRIPT, 1, PREFIX + name, what, candidate, server, ttl, token, uptime)
+            ("EVAL", SCRIPT, 1, PREFIX + name, what, candidate, server, ttl, token)
             for name, what, candidate, token in calls
         ]
         sent = self.now()

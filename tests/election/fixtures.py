@@ -71,7 +71,7 @@ def url_of(kind, servers, folder):
 
 @pytest.fixture
 def store_servers(servers, database_servers):
-    """Like ``servers``, but with the Redis of all tests: a new one elects nobody for a ttl."""
+    """Like ``servers``, but with the Redis of all tests, which saves its start."""
     return lambda kind: database_servers(kind) if kind == "redis" else servers(kind)
 
 

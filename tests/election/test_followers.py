@@ -84,10 +84,10 @@ def test_a_follower_without_its_store_knows_of_no_leader(
     eventually(lambda: lacks_leader(node) == (True, True))
 
 
-def test_nobody_leads_while_a_new_redis_waits_for_a_lease_that_it_may_have_lost(
+def test_nobody_leads_while_redis_waits_for_a_lease_that_it_may_have_lost(
     node, start_supervised, own_server
 ):
-    start_supervised(job(own_server("redis").election("job", 600)))
+    start_supervised(job(election.Redis("job", own_server("redis").url, 600)))
     (elector,) = node.own(election._elector.Elections).electors.values()
     eventually(lambda: elector.reports.follows)
     assert lacks_leader(node) == (True, True)

@@ -22,6 +22,7 @@ from otpy import (
     supervisor,
 )
 from otpy._stores.redis import redis_url
+from otpy.election._answers import Delayed
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually
@@ -158,6 +159,54 @@ def test_a_server_that_has_lost_a_term_elects_nobody_while_it_may_last(new_serve
     server.kill()
     server.start()
     check_successor(store(server.url, "newcomer"), later)
+
+
+LOSSES = {
+    "FLUSHDB": lambda server: server.ask("FLUSHDB"),
+    "FLUSHALL": lambda server: server.ask("FLUSHALL"),
+    "DEL": lambda server: server.delete_key("job"),
+    "eviction": lambda server: server.ask("PEXPIRE", "otpy:election:job", 0),
+    "restart": lambda server: server.lose_data(),
+}
+LONG_TTL = 600.0  # seconds, which only ``let_pass`` ends
+
+
+def wait_of(server, candidate):
+    """Return the seconds for which a candidate that has seen nothing is told to wait."""
+    answer = store(server.url, candidate, LONG_TTL).acquire(None, 30.0)
+    assert isinstance(answer, Delayed)
+    return answer.again
+
+
+def elect_after_the_wait(server, candidate):
+    """Check that the wait has a whole ttl, however long the server has run, and skip it."""
+    began = now()
+    assert wait_of(server, candidate) == LONG_TTL
+    server.let_pass("job", LONG_TTL - 60)
+    assert 60 - (now() - began) - 1 < wait_of(server, "another") <= 60
+    server.let_pass("job", 60)
+    return store(server.url, candidate, LONG_TTL).acquire(None, 30.0).token
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_a_newcomer_waits_a_whole_ttl_whenever_the_record_is_missing(new_server, loss):
+    server = new_server(["save ''"])
+    until(lambda: server.ask("INFO")["uptime_in_seconds"] >= 2)
+    tokens = [elect_after_the_wait(server, "first")]
+    for candidate in ("second", "third"):
+        LOSSES[loss](server)
+        wait_of(server, "interrupted")
+        server.let_pass("job", LONG_TTL - 60)
+        LOSSES[loss](server)  # during the wait, which begins again
+        tokens.append(elect_after_the_wait(server, candidate))
+    assert tokens[0] < tokens[1] < tokens[2]
+
+
+def test_a_name_waits_only_once(new_server):
+    server = new_server()
+    token = elect_after_the_wait(server, "one")
+    store(server.url).release(token, 30.0)
+    assert isinstance(store(server.url, "two", LONG_TTL).acquire(None, 30.0), Acquired)
 
 
 def check_successor(candidate, held):

@@ -143,7 +143,7 @@ def test_one_election_takes_at_most_two_connections(store):
 
 @ALL
 def test_all_followers_take_over_long_before_the_ttl(store):
-    first = store.start(ttl=1.0).lead()  # a new Redis elects nobody for a ttl
+    first = store.start(ttl=1.0).lead()  # in Redis, a new name waits for a ttl
     supervisor.stop(first.supervisor)
     first = store.start(ttl=600.0).lead()
     second = store.start(ttl=600.0, form=returning)

@@ -31,7 +31,6 @@ STORES = {  # and the ttl, in seconds
 # Seconds between two searches of a store for leases that are over. Only after a change of its own
 # leaders etcd lets them last longer: for a whole ttl and an election timeout from then on.
 SEARCHES = {"etcd": 0.5}
-WARM_UP = {"redis": 3.0}  # seconds in which a server that has just started elects nobody
 LONGEST_HAND_OVER = 0.1  # seconds from the end of a lease until the next one leads
 NOTIFIED = Reach("<= 2 x bare", 2.0, "bare requests")
 POLLED = Reach("<= 0.15 s", 0.15)  # followers in MySQL ask ten times a second
@@ -55,7 +54,6 @@ def _server(name: str) -> Generator[Any]:
         # The ``Server`` of Kubernetes is a fake, and faster than the real one.
         server = getattr(module, "RealServer", module.Server)(Path(folder))
         try:
-            time.sleep(WARM_UP.get(name, 0.0))
             yield server
         finally:
             server.close()

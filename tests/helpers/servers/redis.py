@@ -35,6 +35,7 @@ class Server(Daemon):
     def __init__(self, directory, settings=DURABLE, password=None, options=()):
         needs.server(self.missing)
         self.port, self.password = free_port(), password
+        self.names = set()
         self.data = directory / f"redis{self.port}"
         self.data.mkdir()
         lines = [f"port {self.port}", "bind 127.0.0.1", f"dir {self.data}", *settings]
@@ -58,6 +59,10 @@ class Server(Daemon):
             return self.ask("PING")
 
     def election(self, name, ttl):
+        """Return an election that has a record, so that its first leader need not wait a ttl."""
+        if name not in self.names:
+            self.names.add(name)
+            self.ask("HSETNX", f"otpy:election:{name}", "server", self.ask("INFO")["run_id"])
         return Redis(name, self.url, ttl=ttl)
 
     def delete_key(self, name):
