@@ -78,7 +78,8 @@ def in_database(
     nodes then share all such elections in one database evenly, usually within a few seconds of a
     change. The nodes need not be connected. A leader that moves ends its term as in a graceful
     stop. If it fails within 10 seconds on its new node, that node takes no further share for a
-    minute or more, and reports ``spread_paused``. With SQLite, the keyword has no effect.
+    minute, and reports ``spread_paused``. The pause doubles with each such failure, until the
+    node's leaders run well again. With SQLite, the keyword has no effect.
 
     **In a simulation**, the election is held in memory, whatever the URL. The same applies to the
     tests of a Django project that has installed ``otpy.django``. Other tests use the URL as it is,

@@ -2,6 +2,7 @@
 
 import pickle
 import random
+import re
 from contextlib import ExitStack, closing
 from functools import partial
 
@@ -275,6 +276,63 @@ def test_a_node_asks_again_after_a_pause_that_grows(make_hosts, caplog):
     hosts.start("b", is_broken=True)
     assert [hosts.terms_within(seconds) for seconds in (55, 20, 100, 25)] == [1, 1, 0, 1]
     assert caplog.text.count("b@sim asks for elections again") == 2
+
+
+class Outage:
+    """Makes the workers of a host fail to start while it lasts."""
+
+    lasts = True
+
+    def __bool__(self):
+        return self.lasts
+
+
+def pauses_in(caplog):
+    return set(re.findall(r"b@sim asks for no more elections for (.+?),", caplog.text))
+
+
+def test_a_node_forgets_its_pause_when_a_trial_passes(make_hosts, caplog):
+    hosts, outage = make_hosts(2), Outage()
+    hosts.start("b", is_broken=outage)
+    hosts.sim.let_pass(10)
+    outage.lasts = False
+    hosts.settle(within=70)
+    hosts.sim.let_pass(15)
+    hosts.sim.pause("b@sim")
+    hosts.settle("a", TTL + 2)
+    outage.lasts = True
+    caplog.clear()
+    hosts.sim.resume("b@sim")
+    hosts.sim.let_pass(10)
+    assert pauses_in(caplog) == {"60 s"}
+
+
+def test_a_pause_ends_when_the_failed_worker_runs_on_the_node_after_all(make_hosts):
+    def problems():
+        return hosts.call("b", lambda: current().node.problems.current())
+
+    hosts, outage = make_hosts(2), Outage()
+    hosts.start("b", is_broken=outage)
+    hosts.sim.let_pass(10)
+    outage.lasts = False
+    hosts.stop("a")
+    hosts.settle()
+    assert [one["kind"] for one in problems()] == ["spread_paused"]
+    hosts.sim.let_pass(12)
+    assert problems() == []
+
+
+def test_a_worker_that_runs_all_along_does_not_excuse_the_others(make_hosts, monkeypatch, caplog):
+    def begin_only_one(partition, lease):
+        if partition.host == "b" and first.setdefault("b", partition.name) != partition.name:
+            raise RuntimeError("this partition is broken")
+        begin(partition, lease)
+
+    hosts, begin, first = make_hosts(4), Partition.begin, {}
+    monkeypatch.setattr(Partition, "begin", begin_only_one)
+    hosts.start("b")
+    hosts.sim.let_pass(100)
+    assert pauses_in(caplog) == {"60 s", "2 min"}
 
 
 def test_a_broken_node_that_is_mended_gets_its_share_at_once(make_hosts):

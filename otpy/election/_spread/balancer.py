@@ -207,15 +207,22 @@ class Balancer:
         ]
 
     def _check_workers(self) -> bool:
-        """End the trials that have passed. Return whether a worker has run since the last read."""
+        """End the trials that have passed, and forget a pause once the workers run again.
+
+        Return whether a worker has run since the last read.
+        """
         now, is_proven = self.node.clock.now(), bool(self.started_at)
         for name, elector in self.led.items():
             if elector.is_working():
                 self.started_at.setdefault(name, now)
-        for name in list(self.trials):
-            if now - self.started_at.get(name, now) >= TRIAL_TIME:
-                self.trials.remove(name)
-                self.failed.discard(name)
+        passed = {name for name, since in self.started_at.items() if now - since >= TRIAL_TIME}
+        self.trials -= passed
+        self.failed -= passed
+        # Workers that have run all along prove nothing about the one that has failed. So unless it
+        # works now, the pause must be over, and the node must have had time for further trials.
+        is_settled = now >= self.paused_until + TRIAL_TIME and not (self.trials or self.asked)
+        if passed and (is_settled or not self.failed):
+            self.pause, self.paused_until = 0.0, -math.inf
         return is_proven
 
     def _choose(
