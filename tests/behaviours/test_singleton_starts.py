@@ -106,7 +106,8 @@ def test_a_local_server_may_have_any_interval_and_a_singleton_an_hour():
 
 @pytest.mark.parametrize("child", [Report, named(Ticking), (Jobs, Ticking)])
 def test_with_none_a_ticking_global_is_refused(child):
-    with simulation(cluster="none") as sim, pytest.raises(OtpyError, match="each would run it"):
+    advice = "each would run it.*election.in_database.* stop the old nodes first"
+    with simulation(cluster="none") as sim, pytest.raises(OtpyError, match=advice):
         start(sim, A, child)
 
 

@@ -58,8 +58,9 @@ def check_ticks(node: Node, kind: Any, name: Any, around: Term | None) -> None:
     if role.is_apart:
         raise BadArgument(
             f"{subject}, but with OTPY_CLUSTER=none the hosts cannot know of each other, so each "
-            'would run it. Make it a Leader with election=election.in_database("NAME", url). If it '
-            "should run once on each host, use election=Global(...) instead"
+            'would run it. Make it a Leader with election=election.in_database("NAME", url), and '
+            "stop the old nodes first, because in a rolling deploy an old and a new node would "
+            "both run it. If it should run once on each host, use election=Global(...) instead"
         )
     if role.ignores_cluster:
         raise BadArgument(

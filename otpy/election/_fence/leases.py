@@ -169,7 +169,9 @@ def _unfenced(term: Term, is_replica: bool) -> StoreRefused:
     return StoreRefused(
         f"{leader}, because election.fence was called for another database than the one that "
         f"elects it{where}. Elect it with election.in_database({shown(term.name)}, URL), or in "
-        "Django with DatabaseElection. Or remove the call, and check lease.token in your writes"
+        "Django with DatabaseElection, and stop the old nodes first, because in a rolling deploy "
+        "both elections would have a leader. Or remove the call, and check lease.token in your "
+        "writes"
     )
 
 

@@ -52,7 +52,8 @@ class TickTerm(ElectedTerm):
     advice = (
         "A server with a Global name ticks under a lease of 5 seconds in the cluster's database. "
         "If a long call in your tick holds the GIL, make the class a Leader with a longer lease, "
-        'as in election=election.in_database("NAME", url, ttl=60)'
+        'as in election=election.in_database("NAME", url, ttl=60). Stop the old nodes first, '
+        "because in a rolling deploy an old and a new node would both tick"
     )
 
     @property

@@ -38,7 +38,8 @@ def test_a_connection_that_is_fenced_once_at_import_is_refused():
 def test_a_leader_of_another_kind_is_refused_only_where_the_program_insists(shop):
     leader = shop.leader(Memory("elected", MemoryServer(), ttl=300))
     inside(leader, write, shop.engine())
-    with pytest.raises(StoreRefused, match=r"Elect it with election.in_database\('elected', URL"):
+    advice = r"Elect it with election.in_database\('elected', URL.* stop the old nodes first"
+    with pytest.raises(StoreRefused, match=advice):
         inside(leader, write, shop.engine(insists=True))
     assert shop.invoices() == 1
 
