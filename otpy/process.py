@@ -75,6 +75,7 @@ prompt. ``otpy run`` is not affected.
 from collections.abc import Callable
 from typing import Any, Literal, overload
 
+from otpy._runtime._answer_index import message_of
 from otpy._runtime._current import THREAD, current, current_for_blocking, may_wait
 from otpy._runtime._mistakes import name_hint
 from otpy._runtime.actor_refs import actor_ref
@@ -232,7 +233,7 @@ def list_() -> list[Pid]:
 
 INFO: dict[str, Callable[[Process], Any]] = {
     "registered_name": lambda proc: proc.name,
-    "messages": queued,
+    "messages": lambda proc: list(map(message_of, queued(proc))),
     "message_queue_len": queue_length,
     "links": lambda proc: list(proc.links or ()),
     "monitors": lambda proc: [held.target for held in list((proc.monitors or {}).values())],

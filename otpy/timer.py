@@ -11,11 +11,12 @@ from otpy import process
 from otpy._behaviours._requests import waits_as
 from otpy._runtime import arguments
 from otpy._runtime._current import current
+from otpy._runtime._ending.term_loops import loop_term
 from otpy._runtime.arguments import check_function, check_seconds, hours, minutes, seconds
 from otpy._runtime.limits import must_wait
 from otpy._runtime.names import where
 from otpy._runtime.node import Node
-from otpy._runtime.process_state import Process, timed
+from otpy._runtime.process_state import Process, behaviour_of, timed
 from otpy._runtime.spawning import launch
 from otpy._runtime.traces import bound
 from otpy.process import Dest
@@ -241,7 +242,15 @@ def _addressed(what: str, rest: tuple[Any, ...]) -> tuple[Process, Any, Any]:
         dest = local_key(dest)
     if isinstance(dest, At) and me.node.is_here(dest):
         dest = dest.name
+    if loop_term(me) is not None and _is_own_name(me, dest):
+        dest = me.pid  # so that the timer ends with the term
     return me, dest, rest[-1]
+
+
+def _is_own_name(me: Process, dest: Any) -> bool:
+    if isinstance(dest, (str, Global)):
+        return where(me, dest) == me.pid
+    return bool(dest == behaviour_of(me).name)  # the lookup of a ``Via`` may have to wait
 
 
 def _checked_interval(what: str, time: Seconds) -> float:

@@ -198,6 +198,18 @@ WARNINGS: dict[str, Kind] = {
         ),
         remedy="Change the setting as the message says.",
     ),
+    "loop_ended_with_term": Kind(
+        loggers=("otpy.election",),
+        quote="so otpy has dropped a timer or message of the loop that elected began",
+        cause=(
+            "A `Leader`'s term is over, and with it the timers and messages to itself that began "
+            "in `elected`."
+        ),
+        remedy=(
+            "Nothing, if each call of `elected` begins the loop again. Begin a loop in `init` if "
+            "it should also run on a follower."
+        ),
+    ),
     "work_outlives_term": Kind(
         loggers=("otpy.process",),
         quote="but otpy cannot stop what has begun during it",

@@ -202,6 +202,7 @@ class Loop(BehaviourLoop):
         else:
             message = item.message if self.fitted is None else self.fitted(item.message)
             work = partial(self._run, self.module.handle_info, message, item.message)
+        assert item.trace is not None  # a leader has unwrapped any other ``Timed``
         return handled(self.proc, item, item.trace, work)
 
     def _call(self, item: Call) -> Any:

@@ -6,6 +6,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, TypeGuard
 
 from otpy._runtime._current import THREAD, shares_thread
+from otpy._runtime._ending.term_loops import as_step, loop_term
 from otpy._runtime.limits import Limit
 from otpy._runtime.marks import uninterrupted
 from otpy._runtime.process_state import (
@@ -110,6 +111,8 @@ def send_from(me: Process, dest: Pid | Ref | At, message: Any) -> None:
     proc = node.procs.get(dest)  # type: ignore[arg-type]  # a ``Ref`` or ``At`` is not found
     if not me.may_send:
         me.raise_dead()
+    if proc is me and me.term is not None:
+        message = as_step(message, loop_term(me))
     if proc is None:
         is_here = dest.node == node.name or dest.node == node.original_identity.node  # inlined
         if not is_here and not isinstance(dest, Ref):
@@ -244,6 +247,8 @@ class Delivery:
 
         The signal is not sent if the mailbox has no room for it before ``deadline``.
         """
+        if me.term is not None and self._send_step(me, signal):
+            return
         if self.limited and _takes_a_place(signal) and self._send_limited(me, signal, deadline):
             return
         connections = self.node.connections
@@ -263,6 +268,16 @@ class Delivery:
             THREAD.pending_signals = None
         if pending:
             self._drain(pending)
+
+    def _send_step(self, me: Process, signal: Signal) -> bool:
+        """Deliver what a term's loop sends to its own leader; return False for anything else."""
+        term = loop_term(me)
+        if term is None or type(signal) is CallSignal or not _takes_a_place(signal):
+            return False
+        is_own = self.node.is_here(signal.dest) and self.leads_to(signal.dest) == me.pid
+        if is_own:
+            self.put(me, me, as_step(me.item_of(signal), term))
+        return is_own
 
     def _send_limited(
         self, me: Process, signal: Message | CastSignal | CallSignal, deadline: float | None

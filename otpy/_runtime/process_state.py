@@ -100,10 +100,11 @@ class TracedCast(Cast, kw_only=True):
 
 
 class Timed(msgspec.Struct):
-    """A message of a timer that belongs to a trace; only behaviours get it in this form."""
+    """A message that belongs to a trace or a term; only behaviours get it in this form."""
 
     message: Any
-    trace: Trace
+    trace: Trace | None
+    term: "Term | None" = None  # see ``_ending/term_loops.py``
 
 
 class System(msgspec.Struct):
@@ -213,6 +214,7 @@ class LoopInterface(Protocol):
     name: Any = None  # a ``Global`` or ``Via`` name
     parent: Pid | None = None
     starter: From | None = None  # the caller that is waiting for ``init``; None once it is answered
+    is_in_init: bool = False
     is_terminating: bool = False
 
     @property

@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from otpy._runtime._current import ends_caller
+from otpy._runtime._ending.term_loops import as_step, loop_term, report_drop
 from otpy._runtime.logger import logger
 from otpy._system.thread_locks import RLock
 from otpy.terms.pid import Pid, Ref
 
 if TYPE_CHECKING:
+    from otpy._runtime._ending.term import Term
     from otpy._runtime.node import Node
 
 LOG = logger("otpy.scheduler")
@@ -31,6 +33,7 @@ class Timer(msgspec.Struct, eq=False):
     period: float | None  # seconds until it is due again, counted from when it was due
     action: Callable[[], None] | None
     setter: Pid | None  # the process whose code has set it
+    term: "Term | None" = None  # the term with which it ends: see ``_ending/term_loops.py``
 
 
 class Timers:
@@ -52,10 +55,16 @@ class Timers:
         setter: Pid | None = None,
     ) -> None:
         """Arm a timer. ``action`` runs on the kernel scheduler's thread, so it must not wait."""
-        timer = Timer(when, ref, dest, message, period, action, setter)
+        term = None
         proc = None if setter is None else self.node.procs.get(setter)
-        if proc is not None and action is None and dest in (setter, proc.name):
-            proc.note_own_item(message)
+        if proc is not None and dest is not None and dest in (setter, proc.name):
+            if proc.term is not None and (term := loop_term(proc)) is not None:
+                if term.is_over:
+                    return report_drop(term)
+                dest, message = setter, as_step(message, term)
+            if action is None:
+                proc.note_own_item(message)
+        timer = Timer(when, ref, dest, message, period, action, setter, term)
         with self.lock:
             if isinstance(dest, Pid):
                 self.by_pid.setdefault(dest, {})[ref] = None
@@ -80,6 +89,15 @@ class Timers:
             self._drop_owner(timer)
             self._compact()
         return max(0.0, timer.when - now)
+
+    def end_term(self, term: "Term") -> None:
+        """Cancel the timers that end with a term."""
+        with self.lock:
+            timers = list(map(self.armed.get, self.by_pid.get(term.holder.pid, ())))
+        for timer in timers:
+            if timer is not None and timer.term is term:
+                self.cancel(timer.ref, timer.when)
+                report_drop(term)
 
     def _compact(self) -> None:
         heap = self.heap
@@ -113,7 +131,8 @@ class Timers:
         for timer in self.due(now):
             try:
                 if timer.action is not None:
-                    timer.action()
+                    if timer.term is None or timer.term.is_valid():  # its leader may be busy
+                        timer.action()
                 elif timer.dest is not None:
                     periodic = timer.period is not None
                     self.node.delivery.put_message(

@@ -17,12 +17,22 @@ from otpy._behaviours._singleton.name_term import NameTerm
 from otpy._behaviours.results import UNSET, Next, NoReply, Stop
 from otpy._runtime._current import check_may_wait, current, current_for_blocking
 from otpy._runtime._ending.origins import AFTER_TERM, ORIGIN, Origin, outwards
+from otpy._runtime._ending.term import Term
+from otpy._runtime._ending.term_loops import (
+    TERM_LOOP,
+    as_step,
+    from_step,
+    loop_term,
+    report_drop,
+    term_of_step,
+)
 from otpy._runtime.arguments import check_flag, check_seconds
 from otpy._runtime.mailbox import hold, put_back, queued
 from otpy._runtime.marks import handles_message
 from otpy._runtime.names import where
 from otpy._runtime.node import Node
 from otpy._runtime.process_state import Call, Cast, System, TracedCall, TracedCast
+from otpy._runtime.scheduler import TIMED_OUT
 from otpy.election._calls import call_leader
 from otpy.election._elector import (
     AreYouHere,
@@ -82,7 +92,7 @@ class LeaderLoop(Loop):
     wait behind many messages, so the loop checks the term itself before each callback.
     """
 
-    __slots__ = ("claim", "elector", "former", "lease", "options", "resigned", "term")
+    __slots__ = ("claim", "elector", "former", "lease", "options", "resigned", "term", "timed_by")
 
     def __init__(self, module: Any, *rest: Any) -> None:
         super().__init__(module, *rest)
@@ -93,6 +103,7 @@ class LeaderLoop(Loop):
         self.resigned: TermRecord | None = None
         self.claim: Claim | None = None
         self.former: FormerTerm | None = None  # None until it has surrendered a fenced term
+        self.timed_by: Term | None = None  # the term whose loop has returned the ``timeout=``
 
     def election_options(self) -> Options:
         options: Options = self.module._otpy_options()
@@ -130,12 +141,16 @@ class LeaderLoop(Loop):
     @handles_message
     def handle(self, item: Any) -> Any:
         kind = type_of(item)
+        TERM_LOOP.set(None)
         if self.former is not None:
             is_unasked = self.lease is None and kind not in REQUESTS and kind not in SIGNALS
             AFTER_TERM.set(self.former if is_unasked else None)
         if self.lease is not None and not self.suspended and self.must_surrender(item):
             self._postpone(item)
             return self._end_term(self._give_up())
+        term = self.timed_by if item is TIMED_OUT else term_of_step(item)
+        if term is not None and not self.suspended and self.lost_lease is None:
+            return self._take_step(item, term)
         if kind is tuple and self.elector is not None and self._conflict(item):
             process.send(self.elector, CheckHolder())
             return None
@@ -153,6 +168,19 @@ class LeaderLoop(Loop):
             return later
         return self._elected(item)
 
+    def _take_step(self, item: Any, term: Term) -> Any:
+        """Handle an item of the loop that ``elected`` has begun, unless its term is over."""
+        if not term.is_over:
+            TERM_LOOP.set(term)
+            return super().handle(item if item is TIMED_OUT else from_step(item))
+        if item is TIMED_OUT:
+            self.idle_timeout = None
+        return report_drop(term)
+
+    def _after(self, result: Any) -> Any:
+        self.timed_by = loop_term(self.proc)
+        return super()._after(result)
+
     def must_surrender(self, item: Any) -> bool:
         """Return whether the term is over, so that ``surrendered`` must run before ``item``."""
         term, lease = self.term, self.lease
@@ -167,7 +195,7 @@ class LeaderLoop(Loop):
     def _run(self, callback: Callable[[Any, Any], Any], message: Any, item: Any) -> Any:
         # Check the term here too, because a chain of ``handle_continue`` bypasses ``handle``.
         if type(item) is Continued and self.lease is not None and self.must_surrender(item):
-            return self._postpone(item)
+            return self._postpone(as_step(item, loop_term(self.proc)))
         return super()._run(callback, message, item)
 
     def begin_ticks(self) -> None:
@@ -240,8 +268,10 @@ class LeaderLoop(Loop):
             self.claim.leads()
         self.holds_since = self.proc.node.clock.now()
         name = self.options.election.name
-        self.proc.term = ElectedTerm(self.proc, name, item, is_leadership=self.claim is not None)
-        ORIGIN.set(Origin(self.proc, self.proc.term))
+        term = ElectedTerm(self.proc, name, item, is_leadership=self.claim is not None)
+        self.proc.term = term
+        ORIGIN.set(Origin(self.proc, term))
+        TERM_LOOP.set(term)
         if self.as_child is not None:
             self.as_child.begins_to_lead(item.is_takeover)
         self.begin_ticks()
@@ -295,7 +325,8 @@ class LeaderLoop(Loop):
         if kind is Exit:
             return self.proc.trap_exit and not self.of_parent(item)
         is_conflict = kind is tuple and self._conflict(item)
-        return not (is_conflict or issubclass(kind, (FromElector, OwnItem, System)))
+        is_own = term_of_step(item) is not None or issubclass(kind, (FromElector, OwnItem, System))
+        return not (is_conflict or is_own)
 
     def _done(self, result: Any, item: Any) -> Any:
         if type(item) is Leads and type_of(result) is not Stop:
@@ -347,6 +378,7 @@ class LeaderLoop(Loop):
             done()
             return
         term.has_surrendered = True
+        proc.node.timers.end_term(term)
         self.former = FormerTerm(term) if term.is_leadership and term.fence else None
         ORIGIN.set(Origin(proc))
         if not term.close():
@@ -372,6 +404,7 @@ class LeaderLoop(Loop):
 
     def run_terminate(self, reason: Any) -> Any:
         AFTER_TERM.set(None)
+        TERM_LOOP.set(None)
         result = self._surrender()
         if self.is_async and is_awaitable(result):
             return self._terminate_async(result, reason)
@@ -457,7 +490,8 @@ class Leader(GenServer[S], Generic[S]):
     with a link during a term ends with that term. Processes that were started in ``init`` live on.
     When a term is lost, tasks end after ``surrendered``, stages finish their events, and
     supervisors wait only 0.1 seconds for each child. A blocking task is interrupted within a
-    second, even if the leader is busy.
+    second, even if the leader is busy. [The guide](../one-job.md#what-belongs-to-a-term) has the
+    rules for timers and threads.
 
     **Failures.** If ``elected`` raises at a takeover, the supervisor pauses before it restarts the
     process, and that restart does not count towards the supervisor's limit. While the store is
@@ -522,6 +556,9 @@ class Leader(GenServer[S], Generic[S]):
         ``lease.valid()`` says whether the term still lasts, and ``lease.token`` is the term's
         fencing token. You can return the same results as from ``handle_info``. The method may be
         ``async def``.
+
+        A loop that you begin here, with a timer, a message to yourself or ``continue_=``, ends with
+        the term. So begin it in each call.
         """
         return None
 
