@@ -29,6 +29,7 @@ from otpy._behaviours._orderly_end import OrderlyEnd
 from otpy._behaviours._singleton import standby as _standby
 from otpy._behaviours._singleton.holders import allowance_of, is_cluster_wide
 from otpy._behaviours._singleton.lost_lease import LostLease, presumed_loss, works_under_lease
+from otpy._behaviours._singleton.ticks import lease_for
 from otpy._behaviours._sys_protocol import LEAVE, Debug
 from otpy._behaviours.results import NoReply, Reply, Stop
 from otpy._runtime._current import is_cancelled
@@ -305,6 +306,7 @@ class BehaviourLoop:
         "holds_since",
         "idle_timeout",
         "is_async",
+        "is_in_init",
         "is_terminating",
         "last_kind",
         "lost_lease",
@@ -344,6 +346,7 @@ class BehaviourLoop:
         self.has_lease = False  # True if each callback needs the lease of a term
         self.lost_lease: LostLease | None = None
         self.orderly_end: OrderlyEnd | None = None
+        self.is_in_init = False
         self.is_terminating = False
         self.has_lost_cast = False  # True once the log has reported a cast that it lost in a stop
         self.last_kind: type[Any] = object  # the type of the latest item of the mailbox
@@ -589,11 +592,14 @@ class BehaviourLoop:
             self.holds_since = proc.node.clock.now()
         if proc.term is not None and self.needs_lease():
             self.has_lease = self.special = True
+        if proc.term is not None and getattr(self.module, "_otpy_every", None) is not None:
+            lease_for(self)  # before ``init``, so that a rival cannot come and go unseen meanwhile
         proc.begin_callback()
         proc.node.stalls.expect(self.stall_limit)
 
     def run_init(self) -> Any:
         self.begin_work()
+        self.is_in_init = True
         arg, self.arg = self.arg, None
         try:
             result: Any = self.completed(self.module.init(arg))
@@ -601,6 +607,7 @@ class BehaviourLoop:
             self._init_failed(error)
         if self.is_async and is_awaitable(result):
             return self._init_async(result)
+        self.is_in_init = False
         return self.init_done(result)
 
     async def _init_async(self, result: Any) -> None:
@@ -608,6 +615,7 @@ class BehaviourLoop:
             result = await result
         except BaseException as error:  # noqa: BLE001 - the starter gets any failure of init
             self._init_failed(error)
+        self.is_in_init = False
         again = self.init_done(result)
         if again is not None:
             await again

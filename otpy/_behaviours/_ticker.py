@@ -5,6 +5,7 @@ from typing import Any, Final, NamedTuple
 from otpy._behaviours._loop import OwnItem
 from otpy._behaviours._singleton.ticks import TickLease
 from otpy._runtime._ending.origins import ORIGIN, Origin
+from otpy._runtime._ending.term import Term
 from otpy._runtime._watch.stalls import STALL_TIME
 from otpy._runtime.process_state import Process, is_task
 from otpy.terms.backoff import FIRST_PAUSE, Backoff
@@ -79,13 +80,14 @@ def missing_tick(cls: type) -> str:
 class Ticker(OwnItem):
     """The ticks of one server, or of one term of a leader. It is its own timer's message."""
 
-    __slots__ = ("due", "is_running", "lease", "proc", "returned")
+    __slots__ = ("due", "is_running", "lease", "proc", "returned", "term")
     callback = "handle_tick"
 
     def __init__(self, proc: Process, lease: TickLease | None) -> None:
         self.proc = proc
         self.lease = lease  # the lease in the cluster's database that each tick needs
         self.due = proc.node.clock.now()
+        self.term: Term | None = None  # the term of that lease during a tick
         self.is_running = False  # True during a tick
         self.returned = 0  # the number of ticks that have completed without an exception
         proc.put(self)
@@ -114,7 +116,7 @@ class Ticker(OwnItem):
     def leave_term(self) -> None:
         """Keep the server's next callbacks out of the term of the latest tick."""
         if self.lease is not None:
-            self.proc.tick_term = None
+            self.term = self.proc.tick_term = None
             ORIGIN.set(Origin(self.proc))
 
     def arm(self, interval: float) -> None:

@@ -77,7 +77,7 @@ class Holder:
 
 
 class Row(NamedTuple):
-    """A key whose time is not up. ``candidate`` is empty while the store waits for a lost term."""
+    """A key and its time to live. ``candidate`` is empty while the store waits for a lost term."""
 
     candidate: str
     token: int

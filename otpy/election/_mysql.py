@@ -57,8 +57,9 @@ RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_elections TO ..."
 ADVICE = f"Its owner must run:\n{SCHEMA};\n{RIGHTS};"
 INSPECT: Final = """SELECT table_comment FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = 'otpy_elections'"""
-READ: Final = f"""SELECT name, candidate, token, `until` - {NOW}, `until` FROM otpy_elections
-WHERE name IN %(names)s AND `until` > {NOW}"""
+READ_ALL: Final = f"""SELECT name, candidate, token, `until` - {NOW}, `until` FROM otpy_elections
+WHERE name IN %(names)s"""
+READ: Final = f"{READ_ALL} AND `until` > {NOW}"
 ENDED: Final = (
     f"SELECT name, token FROM otpy_elections WHERE name IN %(names)s AND `until` <= {NOW}"
 )
@@ -97,7 +98,7 @@ UPDATE otpy_elections SET `until` = 0 WHERE name = %(name)s AND token = %(token)
 DELETE: Final = f"""{UNLESS_LOCKED};
 DELETE FROM otpy_elections WHERE name = %(name)s AND token = %(token)s"""
 ABANDONED: Final = f"""SELECT name, token FROM otpy_elections
-WHERE LEFT(name, LENGTH(%(prefix)s)) = %(prefix)s AND `until` < {NOW} - %(ttl)s"""
+WHERE LEFT(name, LENGTH(%(prefix)s)) = %(prefix)s AND `until` < {NOW} - %(age)s"""
 
 
 @dataclass(frozen=True, repr=False)
@@ -163,10 +164,11 @@ class MySQLStore(TableStore["Primary"]):
         statements = DELETE if self.deletes_row else RELEASE
         self._give_back(statements, self.name, session, clocks.monotonic() + timeout)
 
-    def purge(self, prefix: str, timeout: float) -> None:
+    def purge(self, prefix: str, seconds: int, timeout: float) -> None:
         # One statement for all rows would lock the rows of running terms between them.
         until = clocks.monotonic() + timeout
-        for name, token in self.ask(ABANDONED, until, prefix=prefix)[0].rows:
+        (found,) = self.ask(ABANDONED, until, prefix=prefix, age=seconds * MICROSECONDS)
+        for name, token in found.rows:
             self._give_back(DELETE, name.decode(), token, until)
 
     def holder(self, timeout: float) -> Holder | None:
@@ -264,7 +266,7 @@ class MySQLStore(TableStore["Primary"]):
             return []
 
     def _select(self, primary: "Primary", job: Job, names: list[str], /) -> dict[str, Row]:
-        results = self._run_unless_missing(primary, job, READ, names=names)
+        results = self._run_unless_missing(primary, job, READ_ALL, names=names)
         return _rows(results[0]) if results else {}
 
     def _write_all(self, rows: Mapping[str, Row], primary: "Primary", job: Job) -> None:

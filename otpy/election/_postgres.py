@@ -107,7 +107,7 @@ FROM otpy_elections WHERE name = %(name)s AND until > clock_timestamp();
 """
 READ: Final = """
 SELECT name, candidate, token, extract(epoch FROM until - clock_timestamp())::float8
-FROM otpy_elections WHERE name = ANY(%(names)s::text[]) AND until > clock_timestamp();
+FROM otpy_elections WHERE name = ANY(%(names)s::text[]);
 """
 WRITE: Final = """
 INSERT INTO otpy_elections
@@ -177,7 +177,7 @@ DELETE: Final = "DELETE FROM otpy_elections WHERE name = %(name)s AND token = %(
 PURGE: Final = """
 DELETE FROM otpy_elections WHERE name IN (
     SELECT name FROM otpy_elections WHERE left(name, length(%(prefix)s)) = %(prefix)s
-    AND until < clock_timestamp() - %(ttl)s * interval '1 second' FOR UPDATE SKIP LOCKED
+    AND until < clock_timestamp() - %(age)s * interval '1 second' FOR UPDATE SKIP LOCKED
 );
 """
 NOTIFY: Final = "RETURNING pg_notify('otpy_elections', json_build_array(name, candidate)::text);"
@@ -420,8 +420,8 @@ class PostgresStore(TableStore["Database"]):
         }
         self.table.ask(WRITE, clocks.monotonic() + timeout, **columns)
 
-    def purge(self, prefix: str, timeout: float) -> None:
-        self._delete(PURGE, clocks.monotonic() + timeout, prefix=prefix)
+    def purge(self, prefix: str, seconds: int, timeout: float) -> None:
+        self._delete(PURGE, clocks.monotonic() + timeout, prefix=prefix, age=seconds)
 
     def _delete(self, statement: LiteralString, until: float, **values: Any) -> None:
         try:

@@ -31,6 +31,12 @@ class StandInStore(MemoryStore, RowStore):
             if key
         }
 
+    def last_row(self, timeout: float) -> Row | None:
+        """Return the election's row, even if its time is up."""
+        if (key := self.server.keys.get(self.name)) is None:
+            return None
+        return Row(key.candidate, key.token, key.until - self.server.now())
+
     def write(self, rows: Mapping[str, Row], timeout: float) -> None:
         for name, (candidate, token, seconds) in rows.items():
             self.server.keys[name] = Key(candidate, token, self.server.now() + seconds)

@@ -136,7 +136,7 @@ class Global(DataClass, frozen=True):
     a supervised child then becomes a standby again. The exit reason tells you why:
 
     - ``("name_conflict", name, winner)``: two holders met after a split, and the other one stays.
-    - ``("lease_lost", name)``: the lease could not be renewed.
+    - ``("lease_lost", name)``: the lease could not be renewed, or another node has had it.
     - ``("name_lost", name)``: the name was unregistered, or given to another process. This ends
       only a supervised child.
 

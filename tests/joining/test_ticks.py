@@ -25,6 +25,11 @@ from tests.joining.tickers import (
 ROW = "otpy ticks 'report'"
 
 
+class OtherReport(GenServer, name=Global("other"), every=3600):
+    def handle_tick(self, state):
+        pass
+
+
 @pytest.fixture
 def ticks():
     return SimpleQueue()
@@ -149,6 +154,31 @@ def test_through_an_outage_the_server_stays_and_its_tick_waits(db, ticks):
     proxy.heal()
     assert next_tick(ticks, lambda tick: tick[1] != before)[0] == nodes[0].name
     assert ask(nodes[1]) == (holder, [])
+
+
+@each_store
+@pytest.mark.timeout(120)
+@pytest.mark.parametrize("has_rival", [True, False], ids=["rival", "alone"])
+def test_after_an_outage_only_a_rival_that_has_left_restarts_the_holder(db, ticks, has_rival):
+    proxy = proxy_to(db)
+    first, _ = serve(db, (Report, ticks), cluster=db.url_at(proxy.port))
+    _, before = ticks.get(timeout=WAIT)
+    holder, _ = ask(first)
+    proxy.cut()
+    until(lambda: "waiting_tick" in problems(first), WAIT)
+    # The row looks as after ten minutes. A node that starts now must not clear it away.
+    past = "until - interval '10 minutes'" if db.kind == "postgres" else "`until` - 600000000"
+    db.sql(f"UPDATE otpy_elections SET {past.partition(' ')[0]} = {past}")
+    child = (Report, ticks) if has_rival else OtherReport
+    second, top = serve(db, child, refused=[first.name], sync_nodes_timeout=0)
+    if has_rival:
+        next_tick(ticks, lambda tick: tick[0] == second.name)
+    with second.attached():
+        supervisor.stop(top)
+    until(lambda: rows(db) == ([] if has_rival else [ROW]), WAIT)
+    proxy.heal()
+    next_tick(ticks, lambda tick: tick[0] == first.name and tick[1] != before)
+    assert (ask(first)[0] != holder) == has_rival
 
 
 @pytest.mark.timeout(120)

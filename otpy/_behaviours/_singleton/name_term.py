@@ -112,6 +112,11 @@ class NameTerm(Term):
         of_parent = signal.pid == loop.parent  # it stops the loop
         return signal if self.hands_over or of_parent else request
 
+    def restart(self) -> None:
+        """Stop the holder behind its waiting messages, in a way that counts as no failure."""
+        pid = self.holder.pid
+        self.holder.put(System(From(pid, 0, pid), "terminate", ("lease_lost", self.name)))
+
     def _lose(self, reason: Any) -> System:
         """Begin the time for a hand-over; return the request to stop."""
         pid, node = self.holder.pid, self.holder.node

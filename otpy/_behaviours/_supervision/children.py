@@ -153,6 +153,8 @@ def report_end(
         as_it_ran = replace(child, pid=pid, restarting=False)
         then = _next_step(child, list(steps))
         report(as_it_ran, "child_terminated", reason, "terminated", extra, then)
+    elif is_demotion(reason) and (casts := current().node.counts.take_dropped(pid).casts):
+        report_stopped([(child.spec, casts)])
 
 
 def _next_step(child: Child, steps: list[Step]) -> str:

@@ -1,21 +1,34 @@
 """A term: the period in which a process has a unique role in the cluster, such as the leader's.
 
 The *holder* has a cluster-wide name, has won an election or is the child of a supervisor that spans
-nodes. A *member* is a process that the holder or another member has started with a link. It remains
-a member when its starter ends, and leaves the term when that link is removed. A member may hold a
-term of its own.
+nodes. This table says what belongs to its term. ``docs/one-job.md`` has the same rules for users.
 
-When a term is over, its members end from the top down: each gets its exit signal when its starter
-has ended, so supervisors stop their children in the usual order. Members that are still alive after
-``orphan_grace`` are killed. The successor waits until the members' code has stopped, but at most
-for ``orphan_grace``.
+| what the term's code starts | belongs to the term | when the term is over | see |
+|---|---|---|---|
+| a linked process: a *member* | until it is unlinked | it ends | ``admit`` |
+| a tick | until it returns | no further tick begins | ``may_work`` |
+| a loop of ``elected`` | for good | its timers and messages are dropped | ``term_loops.py`` |
+| any other timer or message | never | it goes on | |
+| a job of an executor | until it returns | it is fenced | ``add_job``, ``loans.py`` |
+| an asyncio task | for good | it is fenced | ``origins.py`` |
+| a thread of the term's start | for good | it is fenced | ``loans.py`` |
+| any other thread | until its starter returns | it is fenced until then | ``loans.py`` |
+| a worker of a pool | never | it goes on | ``_fence/hooks.py`` |
+
+The term's start is ``elected``, and the ``init`` of an elected child. When a ``Leader`` is elected
+again, the threads that ``elected`` has started work for the new term. Nothing else does.
+
+A member remains one when its starter ends, and may hold a term of its own. Members end from the top
+down: each gets its exit signal when its starter has ended, so supervisors stop their children in
+the usual order. Members that are still alive after ``orphan_grace`` are killed.
 
 If the holder ends with "normal", the tasks that its last callback has started get no exit signal,
 and so have ``orphan_grace`` to finish. Older tasks do get the signal, because such a task may
 implement a timeout that must not fire any more.
 
-Unless the term is lost, the successor also waits for the *jobs* that the term has given to thread
-pools: until the deadline of the program's stop if there is one, and else as long as for a member.
+The successor waits until the code of the members has stopped and, unless the term is lost, for the
+jobs. That takes at most ``orphan_grace``, or as long as the holder may linger (``phases.py``). In a
+program's stop, jobs have until its deadline.
 """
 
 import threading
@@ -74,6 +87,7 @@ class Term:
     is_elected = False  # True for the term of a ``Leader``, or of a child with ``election=``
     is_leadership = False  # the same, but False for the term of ``election.once``
     fence: Any = None  # how a database can keep this term's code from committing after its end
+    has_begun = True  # False until ``elected`` has returned
     has_node = True  # False for the copy that a job in a pool of OS processes works for
     leases_ticks = False  # True for a name under which servers tick in elected terms
 
@@ -288,7 +302,7 @@ class Term:
     def _end_blocking_members(self) -> None:
         if not (self.holder.alive and self.members and self.has_rival()):
             return
-        if not any(map(_blocks, self._nested_members())):
+        if not any(map(_blocks, self.nested_members())):
             self.hurry()
             return
         self.close()
@@ -297,14 +311,14 @@ class Term:
             if starter is self.holder and proc.ending.phase == "running":
                 _signal(starter, proc)
         # The others get their signals from their starters, which may hang.
-        for proc in filter(_blocks, self._nested_members()):
+        for proc in filter(_blocks, self.nested_members()):
             self.holder.node.interruptions.watch_asked(proc, self.holder.pid, None)
 
-    def _nested_members(self) -> Iterator[Process]:
+    def nested_members(self) -> Iterator[Process]:
         for proc in self.members.copy():
             yield proc
             for term in proc.term.held_by(proc) if proc.term is not None else ():
-                yield from term._nested_members()
+                yield from term.nested_members()
 
     def kill(self) -> None:
         """Kill the members, because their time has expired. The holder gets no exit signal."""

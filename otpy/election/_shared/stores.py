@@ -90,6 +90,14 @@ class TableStore[L: Link](SharedStore[L], RowStore):
         return self.own_row(clocks.monotonic() + timeout) is None
 
     def read(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
+        rows = self._read_also_expired(names, timeout)
+        return {name: row for name, row in rows.items() if row.seconds_left > 0}
+
+    def last_row(self, timeout: float) -> Row | None:
+        """Return the election's row, even if its time is up."""
+        return self._read_also_expired([self.name], timeout).get(self.name)
+
+    def _read_also_expired(self, names: Sequence[str], timeout: float) -> dict[str, Row]:
         until = clocks.monotonic() + timeout
         return self.client.ask_together(("read", self.schema), self._read_all, names, until)
 
@@ -107,12 +115,12 @@ class TableStore[L: Link](SharedStore[L], RowStore):
         return Locked("another transaction keeps the election's row in otpy_elections locked")
 
     @abstractmethod
-    def purge(self, prefix: str, timeout: float) -> None:
-        """Delete the rows that begin with ``prefix`` and have been free for a ``ttl``."""
+    def purge(self, prefix: str, seconds: int, timeout: float) -> None:
+        """Delete the rows that begin with ``prefix`` and have been free for ``seconds``."""
 
     @abstractmethod
     def _select(self, link: L, job: Job, names: list[str], /) -> dict[str, Row]:
-        """Do what ``read`` does, in the worker that has the connection."""
+        """Return the rows, expired or not, in the worker that has the connection."""
 
     @abstractmethod
     def _take(self, until: float) -> Acquired[int] | Taken[int]:

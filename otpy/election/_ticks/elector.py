@@ -3,6 +3,9 @@
 It serves the holder of the name, so it gives the lease back when the holder's code and all members
 of its term have stopped. It sends the holder no messages, and begins and ends the lease's terms by
 itself. So calls never wait for the database, and a long tick does not hold up an election.
+
+The holder restarts if it gets the lease after a rival (``rivals.py``), and passes the name on if it
+cannot tick (``yielding.py``).
 """
 
 from contextlib import suppress
@@ -15,9 +18,11 @@ from otpy._runtime._current import current
 from otpy._runtime.problems import Problem
 from otpy._runtime.spawning import launch
 from otpy.election._elector import ElectedTerm, Elections, Elector, Leads, Options
-from otpy.election._messages import Surrendered, TermRecord, Why
+from otpy.election._machine import FOREVER
+from otpy.election._messages import Resign, Surrendered, TermRecord, Why
 from otpy.election._reports import LOG
 from otpy.election._shared.pool import Locked
+from otpy.election._ticks.rivals import Rivals
 from otpy.election._ticks.store import election_of
 from otpy.election._ticks.yielding import yield_name
 from otpy.election.store import TTL, Fence
@@ -32,6 +37,11 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 TAKEOVER_TIME = TTL + 1  # seconds for which a tick may wait for the lease of a killed holder
+RELEASE_POLL_INTERVAL = 0.05  # seconds
+OUTDATED = (
+    "%s: another node has held the lease of %s since its holder here ran init, so the holder's "
+    "state may be outdated. It is stopped, and its supervisor starts it again"
+)
 
 
 def lease_of(term: NameTerm) -> "TickElector":
@@ -75,7 +85,10 @@ class TickTerm(ElectedTerm):
 class TickElector(Elector):
     def __init__(self, name_term: NameTerm) -> None:
         holder = name_term.holder
-        super().__init__(holder.pid, Options(election_of(holder.node, name_term.name)), None)
+        node = holder.node
+        self.rivals = Rivals(holder.pid, node.clock.boottime(), [*node.connections.peers.values()])
+        super().__init__(holder.pid, Options(election_of(node, name_term.name, self.rivals)), None)
+        self.until = -FOREVER  # when the latest term expires, or would have expired
         self.name_term = name_term
         self.term: TickTerm | None = None  # the latest one
         self.waiting: dict[Ticker, None] = {}
@@ -88,9 +101,10 @@ class TickElector(Elector):
 
     def term_for(self, ticker: Ticker) -> TickTerm | None:
         """Return the term for a tick. If there is none, ``ticker.resume`` will be called."""
-        term = self.term
+        term = ticker.term = self.term  # before the check, so that the term's end finds the tick
         if term is not None and term.is_valid():
             return term
+        ticker.term = None
         self.problem.report(
             f"{self.node.name}: a tick of {self._shown()} waits for its lease in the cluster's "
             "database. Either this node cannot use the database, or a node to which it has no "
@@ -122,6 +136,14 @@ class TickElector(Elector):
             if self.term is not None:
                 self._close(self.term)
 
+    def advance(self) -> None:
+        if self.candidate.term is not None:
+            self.until = self.candidate.term.until
+        super().advance()
+
+    def may_lead(self) -> bool:
+        return self.name_term.is_valid()
+
     def finish_start(self, refusal: StoreRefused | None) -> None:
         """Do nothing, because the server does not wait for the first answer."""
 
@@ -129,16 +151,26 @@ class TickElector(Elector):
         won = Leads(self.pid, lease, term, fence=fence)
         begun = TickTerm(self.name_term.holder, self.name_term.given, won, is_leadership=True)
         begun.has_begun = True
-        self.term = begun
         self.reports.elected(term)
-        for ticker in self.waiting.copy():
+        self.rivals.expects_row = True
+        if self.rivals.has_worked:
+            self._close(begun)
+            LOG.warning(OUTDATED, self.node.name, self._shown())
+            self.name_term.restart()
+        self.term = begun
+        for ticker in () if begun.is_over else self.waiting.copy():
             self._resume(ticker)
 
     def end_term(self, term: TermRecord, why: Why) -> None:
         assert self.term is not None
         self._close(self.term)
         self.reports.ended(term, why)
+        if why != "resigned":
+            self.candidate.session = None  # keep the row, which shows whether a rival takes it
+        if why == "key_gone" and self.now() < self.until:
+            self.rivals.expects_row = False  # no rival can have taken a row that has not expired
         process.send(self.pid, Surrendered())
+        self._consider_yielding()
 
     def _close(self, term: TickTerm) -> None:
         term.close()
@@ -150,10 +182,28 @@ class TickElector(Elector):
     def failed(self, error: Exception, is_problem: bool) -> None:
         super().failed(error, is_problem)
         self.is_locked = isinstance(error, Locked)  # another node would meet the same lock
+        self._consider_yielding()
+
+    def _consider_yielding(self) -> None:
         may_begin = self.name_term.stands_by and self.yielder not in self.node.procs
-        if may_begin and self._is_cut_off():
-            args = self.name_term, self._is_cut_off
+        if may_begin and self._obstacle():
+            args = self.name_term, self._obstacle, self._give_back
             self.yielder = launch(current(), "kernel", yield_name, args)[0].pid
 
-    def _is_cut_off(self) -> bool:
-        return self.silent and not self.is_locked
+    # These methods also run in the process of ``yield_name``.
+
+    def _obstacle(self) -> str | None:
+        """Return why another node should have the name if it can use the database, or None."""
+        if self.silent and not self.is_locked:
+            return "only other nodes can use the database"
+        for proc in (self.name_term.holder, *self.name_term.nested_members()):
+            ticker: Ticker | None = getattr(proc.server, "ticker", None)
+            if ticker is not None and (term := ticker.term) is not None and term.is_over:
+                return "a tick still runs although its lease is lost"
+        return None
+
+    def _give_back(self) -> None:
+        """Release the lease before the name, so that the next holder does not meet a rival."""
+        while self.candidate.leads:
+            process.send(self.pid, Resign())
+            process.sleep(RELEASE_POLL_INTERVAL)

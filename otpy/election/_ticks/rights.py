@@ -32,9 +32,9 @@ def refusal() -> str | None:
     """Return why the current node may not use the table, or None. An outage is no refusal."""
     node = current().node
     rights = node.own(Rights)
+    node.own(Subjects).questions[QUESTION] = _may_take_ticks
     if rights.is_checked or node.simulated:
         return None
-    node.own(Subjects).questions[QUESTION] = _may_take_ticks
     try:
         _try_lease(node)
     except StoreRefused as error:

@@ -1,7 +1,8 @@
-"""Passes a name on if its holder has lost the database, but a standby on another node has not.
+"""Passes a name on if its holder cannot tick, but a standby on another node could.
 
-Otherwise nobody would tick. The holder loses its state, so it stays through an outage of the
-database itself, at whose end the nodes also reconnect at different times.
+The holder may have lost the database, or hang in a tick whose lease is over. It loses its state, so
+it stays through an outage of the database itself, at whose end the nodes also reconnect at
+different times.
 """
 
 from collections.abc import Callable
@@ -17,16 +18,18 @@ INTERVAL = 3.0  # seconds between two questions to the other nodes
 CONFIRMATIONS = 3  # answers in a row; the holder has tried to reconnect between the first and last
 
 
-def yield_name(term: NameTerm, is_cut_off: Callable[[], bool]) -> None:
-    """Unregister the name once another node could tick. Return if ``is_cut_off()`` turns false."""
+def yield_name(
+    term: NameTerm, obstacle: Callable[[], str | None], give_back: Callable[[], None]
+) -> None:
+    """Unregister the name once another node could tick. Return if the holder can tick again."""
     node, confirmations = term.holder.node, 0
-    while is_cut_off() and term.is_valid():
+    while obstacle() and term.is_valid():
         confirmations = confirmations + 1 if _has_successor(term) else 0
         if confirmations < CONFIRMATIONS:
             process.sleep(INTERVAL)
-        elif is_cut_off() and term.service.whereis_name(term.name) == term.holder.pid:
-            text = "%s gives up the name %r, because only other nodes can use the database"
-            LOG.warning(text, node.name, term.name)
+        elif (why := obstacle()) and term.service.whereis_name(term.name) == term.holder.pid:
+            LOG.warning("%s gives up the name %r, because %s", node.name, term.name, why)
+            give_back()
             node.own(Claims).given_up.add(name_key("global", term.name))
             term.service.unregister_name(term.name)
             return
