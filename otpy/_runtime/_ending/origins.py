@@ -1,6 +1,6 @@
 """The terms for which the calling code works, even if it is not a member of them.
 
-A term ends its members, but more code than that does a leader's work:
+The table in ``term.py`` says which code that is. This one says where its terms are recorded:
 
 | the code | finds the term through |
 |---|---|
@@ -9,7 +9,7 @@ A term ends its members, but more code than that does a leader's work:
 | a process that such code links, or that the holder links too late | ``Process.started_in`` |
 | a tick under a ``Global`` name | ``Process.tick_term``, or ``ORIGIN`` if it is async |
 | the OS process of isolated code | its parent, which answers ``with_terms`` |
-| a job of an executor, or a thread, in a program with a fence | a ``Loan`` (``loans.py``) |
+| a job of an executor, or a thread, in a program with a fence | the variable ``LOAN`` |
 """
 
 import threading
@@ -41,11 +41,7 @@ class Origin(NamedTuple):
     held: "Term | None" = None
 
 
-class Loan(NamedTuple):
-    """The terms for which a thread works, as long as ``lasts()`` is true."""
-
-    terms: list["Term"]
-    lasts: Callable[[], bool]
+Loan = Callable[[], list["Term"]]  # returns the terms for which a job or a thread works at present
 
 
 class _Job(threading.local):
@@ -57,16 +53,14 @@ ORIGIN: ContextVar[Origin | None] = ContextVar("otpy_origin", default=None)
 # or a helper thread keeps the value of the callback that has started it.
 AFTER_TERM: ContextVar["Term | None"] = ContextVar("otpy_after_term", default=None)
 JOB = _Job()  # the loan of the executor's job that this thread runs
-# The same loan, for what the job hands to another thread together with its context.
-JOB_LOAN: ContextVar[Loan | None] = ContextVar("otpy_job_loan", default=None)
-LOAN = "_otpy_loan"  # the attribute in which a ``Thread`` has the loan of its starter
+# The loan of a thread, or of a job that hands work to another thread together with its context.
+LOAN: ContextVar[Loan | None] = ContextVar("otpy_loan", default=None)
 
 
 def _forked() -> None:
     ORIGIN.set(None)
-    JOB_LOAN.set(None)
+    LOAN.set(None)
     JOB.loan = None
-    vars(threading.current_thread()).pop(LOAN, None)
 
 
 register_at_fork(after_in_child=_forked)
@@ -89,29 +83,14 @@ def with_terms[T](function: Callable[..., T], *args: Any) -> T:
 
 def current_terms() -> list["Term"]:
     """Return the terms for which the calling code works, the innermost first."""
+    if JOB.loan is not None:
+        return JOB.loan()
     # The fence asks before each statement, so a web request gets its answer without further calls.
     is_plain = THREAD.proc is None and TASK_PROCESS.get() is None and ORIGIN.get() is None
-    is_in_job = JOB.loan is not None or JOB_LOAN.get() is not None
-    if is_plain and not is_in_job and not hasattr(threading.current_thread(), LOAN):
-        return []
-    origin = current_origin()
-    if (loan := current_loan(origin)) is not None:
-        return loan.terms
-    return [] if origin is None else terms_of(*origin)
-
-
-def current_loan(origin: Origin | None) -> Loan | None:
-    if JOB.loan is not None or origin is not None:
-        return JOB.loan
-    loan: Loan | None = JOB_LOAN.get()
-    if loan is not None and loan.lasts():
-        return loan
-    thread = threading.current_thread()
-    loan = getattr(thread, LOAN, None)
-    if loan is not None and not loan.lasts():
-        delattr(thread, LOAN)
-        return None
-    return loan
+    if not is_plain and (origin := current_origin()) is not None:
+        return terms_of(*origin)
+    loan = LOAN.get()
+    return [] if loan is None else loan()
 
 
 def terms_of(proc: Process, held: "Term | None" = None) -> list["Term"]:

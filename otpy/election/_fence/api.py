@@ -39,15 +39,15 @@ def fence(database: object) -> None:
     So is what they start meanwhile: linked processes on the same node, isolated code, asyncio
     tasks, ``process.blocking``, and work for ``concurrent.futures``, ``multiprocessing`` and
     joblib. Such code belongs to that one term for ever, so start shared helpers when your program
-    starts. A plain thread is fenced only until the callback that started it has returned. Once a
+    starts. [Plain threads](../one-job.md#what-belongs-to-a-term) have rules of their own. Once a
     cron job has succeeded, nothing that it leaves running is fenced any more.
 
     Web requests, processes without a link, servers that the leader calls, tasks on other nodes,
     ``election.once``, durable servers and saved tasks are not fenced.
 
     **Former leaders.** A ``Leader`` lives on as a follower, and may still write in ``terminate``
-    and while it handles a call or a cast. A write from one of its timers or from
-    ``handle_continue`` raises ``LeaseLost``.
+    and while it handles a call or a cast. A write from ``handle_info`` or ``handle_continue``
+    raises ``LeaseLost``, for example after a timer that a tick has set.
 
     **Statements.** The fence adds one round trip to each transaction, or two to each statement with
     autocommit. A statement that cannot run in a transaction, such as ``VACUUM``, only gets a check

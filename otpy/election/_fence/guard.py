@@ -51,6 +51,10 @@ MISSING_RIGHTS = (
     "Without SELECT, each transaction of a leader or job is slower. Without pg_signal_backend, a "
     "successor must wait for a frozen transaction. An administrator must run: %s"
 )
+EARLIER_TERM = (
+    "this transaction began in an earlier term of {name!r}, so the fence has ended its connection, "
+    "and it was not committed"
+)
 
 # The connection of the caller's open ``slot.transaction()``.
 SLOT_CONNECTION: ContextVar[object] = ContextVar("otpy_slot_connection", default=None)
@@ -365,6 +369,10 @@ class Guard(ABC):
         marks = [mark for mark in self.wanted if known.get(mark.place, ("",))[0] in FENCED]
         if not marks:
             return None
+        present = {mark.name for mark in marks}
+        for mark in self.transaction.marks:
+            if isinstance(mark, Mark) and mark.name in present and mark not in marks:
+                return LeaseLost(EARLIER_TERM.format(name=mark.name))
         lost = self.wait_for(leases.explain_disconnect, marks, self.transaction.is_committing)
         if lost is None and self.transaction.marks:
             error.add_note(

@@ -21,6 +21,7 @@ from otpy._behaviours.isolation import repeat_in_isolated_terms
 from otpy._runtime._ending import origins
 from otpy._runtime._ending.loans import lend_to_thread, run_in_terms
 from otpy._runtime._ending.term import Term
+from otpy._runtime._watch.interrupt import package_of
 from otpy.election._fence import leases
 from otpy.election._fence.mark import Mark, ReadOnly
 from otpy.election._fence.places import PLACES, Place
@@ -45,6 +46,8 @@ PROCESS_EXECUTORS = (
 )
 # The OS processes of these packages serve anybody, so only their jobs are fenced.
 POOL_PACKAGES = ("concurrent", "joblib", "loky", "multiprocessing")
+# The same goes for the threads of these. A process of otpy has terms of its own.
+THREAD_PACKAGES = (*POOL_PACKAGES, "aiosqlite", "anyio", "otpy", "psycopg_pool", "trio")
 
 POOL_METHODS = (
     "apply_async",
@@ -209,9 +212,16 @@ def _start_process(start: Any, process: Any, /) -> Any:
 
 
 def _start(start: Any, thread: threading.Thread, /, *args: Any, **named: Any) -> Any:
-    if _has_fence(terms := origins.current_terms()) and not thread.name.startswith("otpy"):
+    if _has_fence(terms := origins.current_terms()) and not _is_worker(thread):
         lend_to_thread(thread, terms)
-    return start(thread, *args, **named)
+    if origins.LOAN.get() is None:
+        return start(thread, *args, **named)
+    return run_in_terms([], start, thread, *args, **named)  # else it may inherit the loan
+
+
+def _is_worker(thread: threading.Thread) -> bool:
+    package = package_of(getattr(thread, "_target", None) or type(thread))
+    return package in THREAD_PACKAGES or thread.name.startswith("otpy")
 
 
 def _has_fence(terms: list[Term]) -> bool:

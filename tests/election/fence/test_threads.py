@@ -1,4 +1,4 @@
-"""Jobs of executors and plain threads work for a term only as long as they serve its code."""
+"""For which term the jobs of executors and plain threads work, and for how long."""
 
 import asyncio
 import contextvars
@@ -12,11 +12,13 @@ from multiprocessing.pool import ThreadPool
 import pytest
 from sqlalchemy import NullPool, create_engine
 
-from otpy import Task, election, gen_server, process, supervisor, task
-from otpy._runtime._ending.origins import current_terms
+from otpy import Ok, Supervisor, Task, election, gen_server, process, supervisor, task
+from otpy._runtime._current import current
+from otpy._runtime._ending.origins import context_for_helper, current_terms
 from otpy.election import LeaseLost
+from otpy.election._messages import CheckHolder
 from otpy.testing import eventually
-from tests.election.fence.shop import Job, inside, leads, write
+from tests.election.fence.shop import INSERT, Clerk, Job, inside, leads, write
 from tests.helpers.waiting import until
 
 
@@ -151,6 +153,174 @@ def test_a_thread_stays_fenced_if_its_starter_is_interrupted(shop):
     shop.leader()
     may_write.set()
     assert outcomes.get(timeout=60) == "refused"
+
+
+class Scheduler:
+    """A thread that runs the functions of the test, as a scheduler runs its jobs."""
+
+    def __init__(self):
+        self.jobs, self.results = queue.Queue(), queue.Queue()
+        self.thread = threading.Thread(target=self.serve, daemon=True)
+
+    def serve(self):
+        for job in iter(self.jobs.get, None):
+            self.results.put(job())
+
+    def start(self):
+        if self.thread.ident is None:
+            self.thread.start()
+
+    def run(self, *call):
+        self.jobs.put(partial(*call))
+        return self.results.get(timeout=60)
+
+
+@pytest.fixture
+def scheduler():
+    made = Scheduler()
+    yield made
+    made.jobs.put(None)
+    made.thread.join(60)
+
+
+def starting(start, runs_as="thread"):
+    """Return a leader that calls a function in ``elected``."""
+
+    class Starting(Job, green=runs_as == "green"):
+        def elected(self, state, lease):
+            process.blocking(start) if runs_as == "green" else start()
+            super().elected(state, lease)
+
+    class Async(Job):
+        async def elected(self, state, lease):
+            await asyncio.to_thread(start)
+            super().elected(state, lease)
+
+    return Async if runs_as == "async" else Starting
+
+
+def elect_again(leader):
+    earlier = inside(leader, lambda: current().term)
+
+    def leads_again():
+        process.send(earlier.elector, CheckHolder())  # the shop has turned the watches off
+        return process.get("leads") and current().term is not earlier
+
+    election.resign(leader)
+    eventually(lambda: inside(leader, leads_again))
+
+
+@pytest.mark.parametrize("runs_as", ["thread", "green", "async"])
+def test_a_thread_of_elected_works_for_each_term_of_its_leader(shop, scheduler, runs_as):
+    engine, old = shop.engine(), shop.leader(job=starting(scheduler.start, runs_as))
+    assert scheduler.run(attempt, engine) == "written"
+    new = shop.successor()
+    assert scheduler.run(attempt, engine) == "refused"
+    gen_server.stop(new)
+    shop.expire()
+    elect_again(old)
+    assert scheduler.run(attempt, engine) == "written"
+    gen_server.stop(old)
+    shop.successor()
+    assert scheduler.run(attempt, engine) == "refused"
+    assert shop.invoices() == 2
+
+
+def test_a_transaction_of_such_a_thread_does_not_pass_into_the_next_term(shop, scheduler):
+    leader = shop.leader(job=starting(scheduler.start))
+    connection = shop.closing(shop.engine().connect())
+
+    def finish():
+        with pytest.raises(LeaseLost, match="began in an earlier term"):
+            connection.exec_driver_sql(INSERT)
+        connection.rollback()
+        connection.exec_driver_sql(INSERT)
+        connection.commit()
+
+    scheduler.run(connection.exec_driver_sql, "SELECT * FROM invoice")
+    elect_again(leader)
+    scheduler.run(finish)
+    assert shop.invoices() == 1
+
+
+def test_a_job_that_brings_its_own_context_does_not_see_the_threads_term(shop, scheduler):
+    engine = shop.engine()
+    shop.leader(job=starting(scheduler.start))
+    shop.successor()
+    assert scheduler.run(contextvars.copy_context().run, attempt, engine) == "written"
+    assert scheduler.run(attempt, engine) == "refused"
+
+
+@pytest.mark.parametrize("place", ["child", "tree", "request"])
+def test_a_thread_of_an_elected_childs_init_keeps_that_term(shop, scheduler, place):
+    class Billing(Clerk, name="billing"):
+        def init(self, arg):
+            if place != "request":
+                scheduler.start()
+            return Ok(None)
+
+    class Tree(Supervisor):
+        def init(self, arg):
+            return supervisor.init([Billing])
+
+    child = supervisor.child_spec(Tree if place == "tree" else Billing, election=shop.election())
+    engine, tree = shop.engine(), supervisor.start_link([child])
+    first = eventually(lambda: process.whereis("billing"))
+    inside(first, scheduler.start)
+    assert scheduler.run(attempt, engine) == "written"
+    election.resign(first)
+    inside(eventually(lambda: (pid := process.whereis("billing")) != first and pid), int)
+    assert scheduler.run(attempt, engine) == ("written" if place == "request" else "refused")
+    supervisor.stop(tree)
+
+
+def test_the_workers_of_pools_that_elected_opens_belong_to_no_term(shop):
+    psycopg_pool = pytest.importorskip("psycopg_pool")
+    terms_at_connect, pools = queue.Queue(), {}
+
+    def open_pools():
+        pools["threads"] = shop.cleanup.enter_context(ThreadPool(1))
+        pools["executor"] = shop.cleanup.enter_context(ThreadPoolExecutor(1))
+        pools["executor"].submit(int).result()
+        connections = psycopg_pool.ConnectionPool(
+            shop.server.url(),
+            min_size=1,
+            open=True,
+            configure=lambda _: terms_at_connect.put(current_terms()),
+        )
+        shop.closing(connections)
+
+    engine = shop.engine()
+    shop.leader(job=starting(open_pools))
+    shop.successor()
+    assert terms_at_connect.get(timeout=60) == []
+    assert pools["threads"].apply(attempt, [engine]) == "written"
+    assert pools["executor"].submit(attempt, engine).result() == "written"
+
+
+@pytest.mark.otpy_leaves_processes  # anyio keeps its worker
+def test_web_requests_may_use_a_worker_that_anyio_has_started_for_a_lost_term(shop):
+    to_thread = pytest.importorskip("anyio.to_thread")
+    engine, context = shop.engine(), inside(shop.leader(), context_for_helper)
+    shop.successor()
+
+    async def bill():
+        return await to_thread.run_sync(lambda: (threading.get_ident(), attempt(engine)))
+
+    async def relay(outcomes):
+        outcomes.put_nowait(await bill())
+        await asyncio.Event().wait()
+
+    async def serve():
+        outcomes = asyncio.Queue()
+        of_leader = asyncio.create_task(relay(outcomes), context=context)
+        worker, outcome = await outcomes.get()
+        of_leader.cancel()
+        assert outcome == "refused"
+        assert await bill() == (worker, "written")
+
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(asyncio.run, serve()).result()
 
 
 def attempt_at(url):
