@@ -30,7 +30,9 @@ a child of a horde, and anything that was started under a cluster-wide name. Pro
 After a resignation, a crash or a graceful stop, the successor waits until the code of the term's
 processes has stopped, but not forever. Once the leader has ended, the remaining code gets 5 seconds
 (the node's option ``orphan_grace``). Then the successor starts even if the old code still runs, so
-give long jobs more time. The successor always waits for the OS process of isolated code.
+give long jobs more time. A child that its supervisor stops first gets the rest of its ``shutdown``
+time. If that is infinite, it gets the rest of the program's time to stop, or else 5 seconds. The
+successor always waits for the OS process of isolated code.
 
 When a leader loses its term involuntarily, as in a split, the successor cannot wait for it. The old
 leader gets no more ticks, and a ``Leader`` runs ``surrendered`` as soon as its current callback has

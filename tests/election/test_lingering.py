@@ -5,7 +5,6 @@ import threading
 import pytest
 
 from otpy import GenServer, Global, Ok, election, gen_server, global_, process, supervisor, task
-from otpy._runtime._ending import phases
 from otpy.testing import eventually
 
 
@@ -49,8 +48,7 @@ def stuck(nodes):
     eventually(lambda: not nodes[0].orphans)
 
 
-def test_a_supervisor_without_a_limit_gives_up_on_the_code_of_a_dead_child(stuck, monkeypatch):
-    monkeypatch.setattr(phases, "SPARED_TIME", 0.05)
+def test_a_supervisor_without_a_limit_gives_up_on_the_code_of_a_dead_child(stuck):
     tree = supervisor.start_link([supervisor.child_spec(stuck, shutdown="infinity")])
     process.spawn(supervisor.terminate_child, tree, stuck)
     eventually(lambda: global_.whereis_name("report") is None)
