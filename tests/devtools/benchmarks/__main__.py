@@ -146,6 +146,8 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "fence": fence.fence,
     "election_connections": many_elections.connections,
     "election_kill": many_elections.kill,
+    "election_idle": many_elections.idle,
+    "election_hand_over": many_elections.hand_over,
     "spread_deploy": many_elections.deploy,
     "spread_sizes": many_elections.sizes,
     "cron": cron.cron,

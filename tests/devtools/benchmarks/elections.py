@@ -59,7 +59,7 @@ def _server(name: str) -> Generator[Any]:
             server.close()
 
 
-def _hand_over(ends: list[Worker], election: StoreElection) -> float:
+def change_leader(ends: list[Worker], election: StoreElection) -> float:
     """Stop the leader; return the seconds until the next one leads, on another node."""
     first, second = ends
     first.do("stand", text_of(election))
@@ -95,7 +95,7 @@ def hand_over(plan: Plan) -> list[Figure]:
                 ttl = max(ttl, server.least_ttl)
                 elections = (server.election(f"job{n}", ttl) for n in range(999))
                 candidates: dict[str, Callable[[], float]] = {
-                    who: lambda ends=ends, elections=elections: _hand_over(ends, next(elections))
+                    who: lambda ends=ends, elections=elections: change_leader(ends, next(elections))
                     for who, ends in pairs.items()
                 }
                 found = figures(row, "s", alternate(candidates, 2 * plan.rounds))

@@ -8,8 +8,9 @@ import time
 from contextlib import ExitStack
 from typing import Any
 
-from otpy import Leader, Ok, gen_server, start_node
+from otpy import GenServer, Leader, Ok, gen_server, start_node, supervisor
 from otpy._runtime.ports import SystemClock
+from otpy.election import in_database
 from otpy.election.store import Acquired, StoreElection
 
 TIMEOUT = 60.0  # seconds in which somebody must lead
@@ -25,6 +26,16 @@ class Job(Leader[Any]):
 
     def elected(self, state: Any, lease: Any) -> None:
         self.elections.put(time.monotonic())
+
+
+class Idle(GenServer[int]):
+    """Notes that it has started, and does nothing."""
+
+    starts: "queue.Queue[int]" = queue.Queue()
+
+    async def init(self, number: int) -> Any:
+        self.starts.put(number)
+        return Ok(number)
 
 
 def job(election: StoreElection) -> type[Job]:
@@ -67,6 +78,25 @@ class Node:
             before = time.monotonic()
             gen_server.stop(self.candidate)
         return before
+
+    def lead_many(self, url: str, count: int) -> bool:
+        """Start idle children with an election each, and wait until all of them lead."""
+        children = [
+            supervisor.child_spec((Idle, n), id=n, election=in_database(f"job{n}", url))
+            for n in range(count)
+        ]
+        self.stack.enter_context(self.node.attached())
+        supervisor.start_link(children)
+        for _ in children:
+            Idle.starts.get(timeout=TIMEOUT)
+        return True
+
+    def rest(self, seconds: float) -> float:
+        """Return the cores that the node uses while its children keep their terms."""
+        before, began = time.process_time(), time.monotonic()
+        time.sleep(seconds)
+        assert Idle.starts.empty(), "a leader has lost its term"
+        return (time.process_time() - before) / (time.monotonic() - began)
 
     def close(self) -> None:
         self.stack.close()

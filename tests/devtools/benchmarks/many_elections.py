@@ -1,21 +1,24 @@
 """Rows about many elections in one PostgreSQL, which has its default 100 connections."""
 
+import itertools
 import statistics
 import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial, wraps
 from importlib import import_module
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+from otpy.election.store import TTL
 from tests.across.drills.spreading import Hosts
+from tests.devtools.benchmarks.elections import change_leader
 from tests.devtools.benchmarks.plan import Plan, alternate
-from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
+from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
+from tests.devtools.benchmarks.worker import Worker, worker
 from tests.helpers import releases
 from tests.helpers.paths import ROOT
 from tests.helpers.programs import COOKIE, PYTHON, TIMEOUT, own_home
@@ -153,6 +156,48 @@ def kill(plan: Plan, server: Any) -> list[Figure]:
     return made + found
 
 
+@contextmanager
+def _nodes_of_both_versions(names: str) -> Generator[dict[str, list[Worker]]]:
+    """Start a cluster of this checkout, and one of the latest release."""
+    with ExitStack() as stack:
+        old = releases.unpack(Path(stack.enter_context(tempfile.TemporaryDirectory())), "otpy")
+        clusters: dict[str, list[Worker]] = {}
+        for version, release in {"otpy": releases.CURRENT, "released": old}.items():
+            folder = stack.enter_context(tempfile.TemporaryDirectory())
+            start = partial(worker, "elections_ends:Node", release=release)
+            clusters[version] = [
+                stack.enter_context(start(f"{name}@127.0.0.1", folder, COOKIE)) for name in names
+            ]
+        yield clusters
+
+
+@with_postgres
+def idle(plan: Plan, server: Any) -> list[Figure]:
+    """The CPU time of a node whose leaders only keep their leases, beside the latest release."""
+    count = plan.count(ELECTIONS)
+    with _nodes_of_both_versions("a") as clusters:
+        for (node,) in clusters.values():
+            node.do("lead_many", server.url(database=_new_database(server)), count)
+        rests = {who: partial(node.do, "rest", plan.rest / 2) for who, (node,) in clusters.items()}
+        made = figures(f"{count} idle leaders", "core", alternate(rests, plan.rounds))
+    show_peer(made, "otpy", "released")
+    return made
+
+
+@with_postgres
+def hand_over(plan: Plan, server: Any) -> list[Figure]:
+    """The seconds from a leader's stop until another node leads, beside the latest release."""
+    elections = (server.election(f"job{number}", TTL) for number in itertools.count())
+    with _nodes_of_both_versions("ab") as clusters:
+        changes = {
+            who: lambda nodes=nodes: change_leader(nodes, next(elections))
+            for who, nodes in clusters.items()
+        }
+        made = figures("hand-over", "s", alternate(changes, 3 * plan.many))
+    show_peer(made, "otpy", "released")
+    return made
+
+
 @with_postgres
 def deploy(plan: Plan, server: Any) -> list[Figure]:
     """The seconds from the start of a rolling deploy's last node until the shares are even."""
@@ -174,7 +219,9 @@ def deploy(plan: Plan, server: Any) -> list[Figure]:
 
 def _median_gap(hosts: Hosts) -> float:
     """Return the seconds for which an election that has moved had no worker."""
-    pairs = (pair for terms in hosts.witness.histories().values() for pair in pairwise(terms))
+    pairs = (
+        pair for terms in hosts.witness.histories().values() for pair in itertools.pairwise(terms)
+    )
     return statistics.median(later.began - earlier.until for earlier, later in pairs)
 
 

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
+from pathlib import Path
 from typing import Any, TextIO
 
 from tests.helpers.paths import ROOT
@@ -63,12 +64,17 @@ class Talker:
 
 
 class Worker(Talker):
-    """A Python process with one object of this package in it. ``python`` is its interpreter."""
+    """A Python process with one object of this package in it.
 
-    def __init__(self, what: str, *args: Any, python: str = sys.executable) -> None:
-        env = os.environ | {"PYTHONPATH": str(ROOT)}  # ``python`` may have another otpy, or none
+    ``python`` is its interpreter, and ``release`` is the folder that has its otpy.
+    """
+
+    def __init__(
+        self, what: str, *args: Any, python: str = sys.executable, release: Path = ROOT
+    ) -> None:
+        env = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{ROOT}"}
         arguments = [what, json.dumps(args), str(sys.getswitchinterval())]
-        super().__init__([python, "-m", "tests.devtools.benchmarks.worker", *arguments], env)
+        super().__init__([python, "-Pm", "tests.devtools.benchmarks.worker", *arguments], env)
 
     def do(self, method: str, *args: Any) -> Any:
         """Call a method of the object."""
@@ -88,9 +94,9 @@ def at_once(asked: Iterable[Callable[[], Any]]) -> list[Any]:
 
 
 @contextlib.contextmanager
-def worker(what: str, *args: Any, python: str = sys.executable) -> Generator[Worker]:
+def worker(what: str, *args: Any, **options: Any) -> Generator[Worker]:
     """A worker for the time of a block."""
-    made = Worker(what, *args, python=python)
+    made = Worker(what, *args, **options)
     try:
         yield made
     finally:
