@@ -13,6 +13,7 @@ import time
 from collections import deque
 from typing import Any
 
+from otpy._runtime.thread_starter import hand_to_starter
 from otpy._system import clocks
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_exactly
@@ -50,7 +51,7 @@ class Disposal:
     def _ensure_thread(self) -> None:
         since = self._since
         hangs = since is not None and clocks.monotonic() - since > self.hold_limit
-        if self._thread is None or hangs:
+        if (self._thread is None or hangs) and not hand_to_starter(self._ensure_thread):
             self._begin()
 
     def leave(self) -> None:

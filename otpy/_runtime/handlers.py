@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from otpy._runtime._current import THREAD, shares_thread
 from otpy._runtime._wakeups import finish_from_thread
 from otpy._runtime.offload import wait_until
+from otpy._runtime.thread_starter import hand_to_starter
 from otpy._system import clocks
 from otpy._system.thread_locks import RLock
 
@@ -63,7 +64,7 @@ class HandlerThread:
     def _put(self, fn: Callable[[], None]) -> None:
         self._unfinished.append(None)
         self._calls.put(fn)
-        if self._thread is None:
+        if self._thread is None and not hand_to_starter(self._begin):
             self._begin()
 
     def _begin(self) -> None:

@@ -271,6 +271,9 @@ class Node:
         if not self.simulated:
             for sched in self.schedulers.values():
                 sched.stop(timeout)
+        starter, self.kernel.starter = self.kernel.starter, None
+        if starter is not None:
+            starter.stop(timeout)
         if self.watchdog is not None:
             self.watchdog.stop(timeout)
         self.orphans.join(min(timeout, self.orphan_grace))

@@ -12,6 +12,7 @@ from otpy._runtime._replies import await_reply
 from otpy._runtime.arguments import check_function
 from otpy._runtime.framework import closing
 from otpy._runtime.process_state import NO_REPLY, REPLY, Interrupted, Process
+from otpy._runtime.thread_starter import hand_to_starter
 from otpy._system.futexes import grow_futex_table
 from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.terms.awaitables import is_coroutine
@@ -60,6 +61,8 @@ class Pool:
                 self._idle -= 1
         if reuse:
             self._jobs.put(job)
+            return
+        if hand_to_starter(lambda: self.submit(job)):
             return
         try:
             threading.Thread(target=self._main, args=([job],), name=self.name, daemon=True).start()

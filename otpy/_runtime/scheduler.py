@@ -40,6 +40,7 @@ from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:
     from otpy._runtime.node import Node
+    from otpy._runtime.thread_starter import ThreadStarter
 
 LOG = logger("otpy.scheduler")
 # Seconds for which a green or async process runs before it yields between two messages. The
@@ -319,6 +320,7 @@ class Scheduler:
         self.root: Any = None  # the greenlet that runs the loop on a new one when none is free
         self.over = False
         self.thread: threading.Thread | None = None
+        self.starter: ThreadStarter | None = None  # starts threads in place of this scheduler
         self.cpu_clock: int | None = None
         self._begun = RLock()
 

@@ -26,6 +26,7 @@ from otpy._runtime.process_state import (
 )
 from otpy._runtime.reports import class_of, code_name, outcome
 from otpy._runtime.scheduler import TIMED_OUT
+from otpy._runtime.thread_starter import NO_THREAD_RETRY, hand_to_starter
 from otpy._system.clocks import own_cpu_clock
 from otpy._system.futexes import grow_futex_table
 from otpy._system.thread_locks import RLock, recover_from_thread_start
@@ -59,7 +60,6 @@ if TYPE_CHECKING:
 NOTHING = object()  # not None, which is a message like any other
 HAS_GIL = has_gil()
 PASSED = float("-inf")  # a deadline that has expired
-NO_THREAD_RETRY = 0.05  # seconds until the next attempt if the system gave no thread
 
 
 class LockedProcess(Process):
@@ -421,12 +421,23 @@ class ThreadProcess(Parking):
 
     def start(self) -> None:
         self.actor = ThreadActor(self)
+        if hand_to_starter(self._start_unless_dead):
+            return
         try:
             self.actor.begin()
             grow_futex_table()
         except BaseException as error:
             recover_from_thread_start(error)
             raise
+
+    def _start_unless_dead(self) -> None:
+        if self.alive:
+            self.start()
+            return
+        self.actor = None
+        self.end(self.reason)
+        self.forget_body()
+        self.node.orphans.drop(self.pid)
 
     @begins_process
     def run(self) -> None:

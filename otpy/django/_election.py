@@ -42,6 +42,8 @@ class DatabaseElection(ServerElection, WithLock):
     With ``spread=True``, the nodes share such elections evenly, as with ``election.in_database``.
     """
 
+    _otpy_needs_thread = None
+
     using: str = DEFAULT_DB_ALIAS
     ttl: Seconds = TTL
 

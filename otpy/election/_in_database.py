@@ -10,7 +10,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import Any
+from typing import Any, ClassVar
 
 from otpy._stores.address import Changing, Url, UrlObject, is_function, plain_url, unquoted, url_key
 from otpy._stores.databases import database_at
@@ -122,6 +122,8 @@ def _election_in(
 
 class Replaceable(StoreElection, WithLock):
     """An election whose database is replaced in simulations, and in the tests of a framework."""
+
+    _otpy_needs_thread: ClassVar[bool | None] = None
 
     @abstractmethod
     def _real(self) -> StoreElection:

@@ -123,6 +123,7 @@ class MySQL(ServerElection, WithLock):
     """
 
     _otpy_names_server = True
+    _otpy_needs_thread = False
 
     url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL

@@ -225,6 +225,7 @@ class Postgres(StoreElection, WithLock):
     """
 
     _otpy_names_server = True
+    _otpy_needs_thread = False
 
     url: Url = field(default="", repr=False)  # it may have a password
     ttl: float = TTL

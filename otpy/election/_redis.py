@@ -112,6 +112,7 @@ class Redis(ServerElection):
     """
 
     _otpy_names_server = True
+    _otpy_needs_thread = False
 
     url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL

@@ -3,21 +3,25 @@
 The *requester* makes the requests of one elector, and the *watcher* waits until the holder may have
 changed. ``ask_once`` runs in a third. The connections of each close when it ends.
 
-Each begins on a thread of its own, because even creating a store may block. But a store or watch on
-shared connections waits only for messages. Its process hands it to the elector, which goes on with
-a process that has no thread.
+Each has a thread of its own, unless the election's class says that its store and its watch wait
+only for messages. Even creating these may block, so ``prepare`` does that on the node's pool.
 
 The elector gives a request up by killing the requester, before it makes the next request. The
 requester's thread may run on, but it calls no further method of the store.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from otpy import process
 from otpy._runtime._current import check_thread, current
 from otpy._runtime.logger import logger
+from otpy._runtime.node import Node
+from otpy._runtime.offload import as_own_process
+from otpy._runtime.thread_starter import ThreadStarter
 from otpy.election._machine import FOREVER
 from otpy.election._messages import Answer, CheckHolder
 from otpy.election._stand_ins import in_tests
@@ -39,20 +43,44 @@ WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
 
 
 @dataclass(frozen=True, slots=True)
-class ThreadlessStore:
-    """A requester's last message: its store needs no thread, and ``request`` is not made yet."""
+class Prepared:
+    """The election that a candidate takes part in, with its store and watch if they need no thread.
 
-    sender: Pid
-    store: Store[Any]
-    request: tuple[Any, ...]
+    Otherwise each requester and each watcher creates its own.
+    """
+
+    election: StoreElection
+    store: Store[Any] | None = None
+    watch: Watch | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ThreadlessWatch:
-    """A watcher's last message: its watch needs no thread."""
+def ensure_starter(node: Node) -> None:
+    """Let another thread start threads for the node's kernel scheduler, which renews the leases."""
+    warn = partial(LOG.warning, "%s: its elections wait for a thread: %s", node.name)
+    with node.lock, suppress(RuntimeError):  # without a thread, the next election tries again
+        if node.kernel.starter is None and node.state == "running" and not node.simulated:
+            node.kernel.starter = ThreadStarter(f"otpy-starter-{node.name}", warn)
 
-    sender: Pid
-    watch: Watch
+
+def prepare(election: StoreElection, candidate: str, number: int) -> None:
+    """Have the current process sent ``Prepared``, or the failure of the request ``number``."""
+    me = current()
+    node, now = me.node, me.node.clock.boottime
+
+    def create() -> Prepared:
+        chosen = in_tests(election)._resolved()
+        if chosen._otpy_needs_thread:
+            return Prepared(chosen)
+        return Prepared(chosen, chosen.store(candidate, now), chosen.watch(candidate, now))
+
+    def report(result: Callable[[], Prepared]) -> None:
+        try:
+            node.delivery.put_message(me.pid, result())
+        except BaseException as error:  # noqa: BLE001 - a job of the pool must not raise
+            failure = error if isinstance(error, Exception) else StoreError(shown(error))
+            node.delivery.put_message(me.pid, Answer(number, failure))
+
+    as_own_process(node, create)(report)
 
 
 def serve(
@@ -61,14 +89,11 @@ def serve(
     process.link(elector)
     candidate = pid_to_stored(leader)
     while True:
-        number, what, session, timeout = request = process.receive(tuple)
+        number, what, session, timeout = process.receive(tuple)
         result: Any = None
         try:
             if store is None:
                 store = in_tests(election).store(candidate, current().node.clock.boottime)
-                if not getattr(store, "_otpy_needs_thread", True):
-                    process.send(elector, ThreadlessStore(process.self_pid(), store, request))
-                    return
             check_thread()
             match what:
                 case "acquire":
@@ -119,9 +144,6 @@ def watch(
                 changes = in_tests(election).watch(candidate, node.clock.boottime)
                 if changes is None:
                     return
-                if not getattr(changes, "_otpy_needs_thread", True):
-                    process.send(elector, ThreadlessWatch(process.self_pid(), changes))
-                    return
             changed = changes.wait(seconds)
         except StoreError, NotDistributed:  # the requester reports it
             changed, pause = False, max(PAUSES.first, pause)
@@ -158,6 +180,7 @@ def ask_once[T](election: StoreElection, use: Callable[[Any, float], T], timeout
         except Exception as error:  # noqa: BLE001 - the caller raises it
             outcome.append(error)
 
+    ensure_starter(me.node)
     pid, ref = process.spawn(ask, monitor=True)
     try:
         reason = process.receive(

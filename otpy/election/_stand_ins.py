@@ -16,8 +16,6 @@ _SERVER_OF_TESTS = MemoryServer()  # all nodes share this server, as they share 
 class StandInStore(MemoryStore, RowStore):
     """An in-memory store. During its terms, ``election.fence`` only checks the lease."""
 
-    _otpy_needs_thread = False
-
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         answer = super().acquire(session, timeout)
         return replace(answer, fence="stand_in") if isinstance(answer, Acquired) else answer
@@ -43,6 +41,8 @@ class StandInStore(MemoryStore, RowStore):
 
 
 class StandIn(Memory):
+    _otpy_needs_thread = False
+
     def store(self, candidate: str, now: Now) -> StandInStore:
         return StandInStore(self, candidate, now)
 

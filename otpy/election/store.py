@@ -37,8 +37,6 @@ POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node kn
 
 
 class Store[S](ABC):
-    _otpy_needs_thread: ClassVar[bool] = True  # False if its methods wait only for messages
-
     @abstractmethod
     def acquire(self, session: S | None, timeout: float) -> Acquired[S] | Taken[S]:
         """Try to become the holder, with what the last ``acquire`` left in the store."""
@@ -77,8 +75,6 @@ class RowStore(Store[int]):
 
 class Watch(ABC):
     """The wait for a change. It runs in a process of its own and may block."""
-
-    _otpy_needs_thread: ClassVar[bool] = True  # False if ``wait`` waits only for messages
 
     @abstractmethod
     def wait(self, seconds: float) -> bool:
@@ -163,8 +159,17 @@ class StoreElection(ABC):
     remembers_leader: ClassVar[bool] = True  # False if ``election.call`` must ask at each attempt
     _otpy_names_server: ClassVar[bool] = False  # whether it has the address of a real server
     _otpy_is_spread: ClassVar[bool] = False  # whether it was made with ``spread=True``
+    # False if its store and its watch wait only for messages. None if ``_resolved`` must tell.
+    _otpy_needs_thread: ClassVar[bool | None] = True
 
     name: str
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """Give a class threads if it has replaced the store or the watch that needed none."""
+        super().__init_subclass__(**options)
+        stating: Any = next(one for one in cls.__mro__ if "_otpy_needs_thread" in vars(one))
+        if cls.store is not stating.store or cls.watch is not stating.watch:
+            cls._otpy_needs_thread = True
 
     def __post_init__(self) -> None:
         if not (isinstance(self.name, str) and self.name):
@@ -194,6 +199,10 @@ class StoreElection(ABC):
     def _otpy_address(self) -> Hashable:
         """What is equal for elections on the same server, or None if that is not known."""
         return None
+
+    def _resolved(self) -> "StoreElection":
+        """Return the election that this one stands for. This may block."""
+        return self
 
     @abstractmethod
     def store(self, candidate: str, now: Now) -> Store[Any]:

@@ -21,7 +21,7 @@ LONGEST_POLL = 0.02  # seconds that one poll counts at most: nothing ends while 
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
 KERNEL = "otpy-kernel-"  # a thread's name is such a prefix and the name of its node
-STARTED_ON_DEMAND = ("otpy-blocking-", "otpy-telemetry-", "otpy-free-")
+STARTED_ON_DEMAND = ("otpy-blocking-", "otpy-telemetry-", "otpy-free-", "otpy-starter-")
 ADVICE = (
     "start them with start_supervised or a link, stop them, or allow it with "
     "@pytest.mark.otpy_leaves_processes"

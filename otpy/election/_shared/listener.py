@@ -157,8 +157,6 @@ class SharedWatch(Watch):
     ``direct`` is the URL that ``listen`` uses, if that is not the URL of the store's requests.
     """
 
-    _otpy_needs_thread = False
-
     def __init__(
         self, store: SharedStore[Any], listen: Callable[[Listener], None], direct: Url | None = None
     ) -> None:

@@ -25,8 +25,6 @@ BUSY_PAUSE = 0.05  # seconds until a candidate asks again after its request has 
 
 
 class SharedStore[L: Link](Store[int]):
-    _otpy_needs_thread = False
-
     def __init__(
         self,
         election: StoreElection,

@@ -42,6 +42,7 @@ def election_of(node: Node, name: Any, rivals: Rivals | None = None) -> "TickEle
 
 @dataclass(frozen=True, repr=False)
 class TickElection(StoreElection):
+    _otpy_needs_thread = False
     election: StoreElection
     rivals: Rivals | None = field(compare=False)
 
@@ -67,8 +68,6 @@ class TickElection(StoreElection):
 
 class TickStore(Store[int]):
     """The requests of one candidate, which polls while another one holds the row."""
-
-    _otpy_needs_thread = False
 
     def __init__(self, store: "TableStore[Any] | StandInStore", rivals: Rivals | None) -> None:
         self.store = store
