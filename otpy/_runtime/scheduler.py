@@ -605,7 +605,8 @@ class Scheduler:
 
     def _expire(self, now: float) -> None:
         heap = self.heap
-        while heap and heap[0][0] <= now:
+        # Drop a deadline that an earlier one has replaced, or it would wake the thread.
+        while heap and (heap[0][0] <= now or heap[0][0] != heap[0][2].armed):
             when, _, proc = heapq.heappop(heap)
             if when == proc.armed:
                 self._check_deadline(proc, now)

@@ -34,9 +34,8 @@ from otpy.election._answers import Acquired, Holder, Row, Taken
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import MySQLLockSession
 from otpy.election._machine import DEADLINES_PER_TTL
-from otpy.election._shared.jobs import MAX_BATCH, Job
+from otpy.election._shared.jobs import MAX_BATCH, Job, Locked, Run
 from otpy.election._shared.listener import POLLER, Listener, SharedWatch
-from otpy.election._shared.pool import Locked
 from otpy.election._shared.stores import TableStore, check_format, warn_of_risks
 from otpy.election.store import TTL, Now, ServerElection
 from otpy.terms.errors import StoreError, StoreRefused
@@ -214,9 +213,13 @@ class MySQLStore(TableStore["Primary"]):
             return Acquired(sent, row.token, row.token)
         return Taken(row.seconds_left, token=row.token or None)
 
+    def _renewal(self, token: int) -> tuple[Hashable, Run, Any]:
+        return ("renew", self.ttl, self.now), self._renew_all, (self.name, token)
+
     def _renew(self, token: int, until: float) -> float | None:
-        batch, value = ("renew", self.ttl, self.now), (self.name, token)
-        answer = self.client.ask_together(batch, self._renew_all, value, until, is_renewal=True)
+        answer: float | TooLong | None = self.client.ask_together(
+            *self._renewal(token), until, is_renewal=True
+        )
         if not isinstance(answer, TooLong):
             return answer
         sent = self.now()

@@ -51,9 +51,8 @@ from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._postgres_notices import listen, warn_of_refused_notices
 from otpy.election._shared.client import Client
-from otpy.election._shared.jobs import Job
+from otpy.election._shared.jobs import Job, Locked, Run
 from otpy.election._shared.listener import SharedWatch
-from otpy.election._shared.pool import Locked
 from otpy.election._shared.stores import TableStore, check_format
 from otpy.election.store import LONGEST_NAME, TTL, Now, StoreElection, check_ttl
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -447,10 +446,8 @@ class PostgresStore(TableStore["Database"]):
             self.table.has_existed = True
             return answer if isinstance(answer, Taken) else self._begin_term(*answer, until)
 
-    def _renew(self, token: int, until: float) -> float | None:
-        batch = "renew", self.schema, self.ttl, self.now
-        value = self.name, token
-        return self.client.ask_together(batch, self._renew_all, value, until, is_renewal=True)
+    def _renewal(self, token: int) -> tuple[Hashable, Run, Any]:
+        return ("renew", self.schema, self.ttl, self.now), self._renew_all, (self.name, token)
 
     # These methods run in the worker that has the connection.
 

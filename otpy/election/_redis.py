@@ -30,7 +30,7 @@ from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
 from otpy.election._answers import Acquired, Delayed, Holder, Lost, Taken
 from otpy.election._machine import DEADLINES_PER_TTL
-from otpy.election._shared.jobs import Job
+from otpy.election._shared.jobs import Job, Run
 from otpy.election._shared.listener import LONGEST_WAIT, POLLER, Listener, SharedWatch
 from otpy.election._shared.stores import SharedStore, warn_of_risks
 from otpy.election.store import TTL, Now, ServerElection
@@ -168,10 +168,12 @@ class RedisStore(SharedStore["Primary"]):
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         self.seen = max(self.seen, session)
-        reply = self.ask("renew", session, clocks.monotonic() + timeout)
-        if reply.is_granted:
-            return reply.sent
-        return Lost("other_holder" if reply.holder else "key_gone")
+        until = clocks.monotonic() + timeout
+        return self.client.ask_together(*self._renewal(session), until, is_renewal=True)
+
+    def _renewal(self, token: int) -> tuple[Hashable, Run, Any]:
+        call = Call(self.name, "renew", self.candidate, token)
+        return ("renew", self.ttl, self.now), self._renew_all, call
 
     def release(self, session: int, timeout: float) -> None:
         self.ask("release", session, clocks.monotonic() + timeout)
@@ -182,7 +184,7 @@ class RedisStore(SharedStore["Primary"]):
 
     def ask(self, what: str, token: int, until: float) -> Reply:
         call, batch = Call(self.name, what, self.candidate, token), (what, self.ttl, self.now)
-        return self.client.ask_together(batch, self._call_all, call, until, what == "renew")
+        return self.client.ask_together(batch, self._call_all, call, until)
 
     def listen(self, listener: Listener) -> None:
         """Subscribe for all of the listener's elections, and poll while Redis refuses that."""
@@ -214,6 +216,10 @@ class RedisStore(SharedStore["Primary"]):
     def _call_all(self, primary: "Primary", job: Job) -> list[Reply | StoreError]:
         return self._call_each(job.values, primary, job)
 
+    def _renew_all(self, primary: "Primary", job: Job) -> list[float | Lost | StoreError]:
+        replies = self._call_all(primary, job)
+        return [one if isinstance(one, StoreError) else _renewed(one) for one in replies]
+
     def _call_each(
         self, calls: Sequence[Call], primary: "Primary", job: Job
     ) -> list[Reply | StoreError]:
@@ -228,6 +234,10 @@ class RedisStore(SharedStore["Primary"]):
         sent = self.now()
         results: list[Any] = primary.ask_each(connection, job.until, commands)
         return [one if isinstance(one, StoreError) else Reply(sent, *one) for one in results]
+
+
+def _renewed(reply: Reply) -> float | Lost:
+    return reply.sent if reply.is_granted else Lost("other_holder" if reply.holder else "key_gone")
 
 
 def _check_settings(primary: "Primary", job: Job) -> None:

@@ -11,7 +11,7 @@ from otpy._runtime.problems import Problem, duration_text
 from otpy.election._answers import Blocked, Delayed, Holder, Taken, Undecided, Unrenewed
 from otpy.election._machine import FOREVER
 from otpy.election._messages import TermRecord, Why
-from otpy.election._shared.pool import Locked
+from otpy.election._shared.jobs import Locked
 from otpy.election.store import StoreElection
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.pid import Pid
@@ -133,9 +133,11 @@ class Reports:
 
     def _update_store_problem(self, answer: object) -> None:
         """Report a term that nobody renews, or clear the problem, since the store has answered."""
-        node, name = self.node.name, shown(self.name)
         has_waited = self.awaits_unrenewed_term
         self.awaits_unrenewed_term = isinstance(answer, Unrenewed)
+        if not (self.awaits_unrenewed_term or self.problem.is_open):
+            return
+        node, name = self.node.name, shown(self.name)
         if isinstance(answer, Unrenewed):
             self.problem.report(
                 f"{node} cannot lead {name}: nobody renews the last term, but by this host's clock "

@@ -23,6 +23,7 @@ from otpy.election._answers import Lost as Lost
 from otpy.election._answers import Row
 from otpy.election._answers import Taken as Taken
 from otpy.election._fence.mark import Fence as Fence
+from otpy.election._messages import Send
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid
@@ -56,6 +57,10 @@ class Store[S](ABC):
     def server_count(self) -> int:
         """Return the number of servers; a request after a failed one goes to the next of them."""
         return 1
+
+    def _otpy_post_renewal(self, order: Send, elector: Pid, requester: Pid) -> bool:
+        """Begin a renewal without waiting, and return whether the elector will get an answer."""
+        return False
 
 
 class RowStore(Store[int]):

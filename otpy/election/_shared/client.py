@@ -1,5 +1,6 @@
 """How a store makes its requests through the pool of its URL."""
 
+import math
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
 from typing import Any
@@ -8,20 +9,13 @@ from otpy import process
 from otpy._runtime._current import current
 from otpy._stores.address import Url, url_key
 from otpy._system import clocks
-from otpy.election._shared.jobs import Job, Request
-from otpy.election._shared.pool import Link, Locked, Pool
+from otpy.election._shared.jobs import Job, Locked, Renewal, Request
+from otpy.election._shared.pool import Link, Pool
 from otpy.election._shared.service import Services, ask_service
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import ReceiveTimeout, StoreError
 
 LOCK_PAUSES = Doubling(0.002, 0.25)  # seconds until a request that has met a lock is repeated
-# A caller waits a little longer than its worker, whose error says more than a timeout would.
-GRACE_SHARE = 0.2
-LONGEST_GRACE = 0.2  # seconds
-
-
-class Busy(StoreError):
-    """A request was not sent in time, because others came first. The server does answer."""
 
 
 def attempts(until: float) -> Iterator[None]:
@@ -86,11 +80,16 @@ class Client[L: Link]:
 
     def _result(self, request: Request) -> object:
         make = partial(Pool, self.address, partial(self.open_link, self.url))
-        grace = min(LONGEST_GRACE, GRACE_SHARE * request.timeout)
         try:
-            return ask_service(self.address, make, request, request.until + grace)
+            return ask_service(self.address, make, request, request.given_up_at)
         except ReceiveTimeout:
             pool = running_pool(self.open_link, self.url)
-            if request.is_sent or pool is None or pool.jobs.answered_at < request.began:
-                return StoreError("no answer in time")
-            return Busy("the requests of other elections have left no time for this one")
+            return request.timeout_error(-math.inf if pool is None else pool.jobs.answered_at)
+
+    def post(self, renewal: Renewal) -> bool:
+        """Give a renewal to the pool. Return False if the pool could end before it reads that."""
+        pool = current().node.own(Services).running.get(self.address)
+        if not (isinstance(pool, Pool) and renewal.caller in pool.users):
+            return False
+        pool.node.delivery.put_message(pool.pid, renewal)
+        return True

@@ -7,8 +7,13 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy._runtime.node import Node
 from otpy._system import clocks
+from otpy.election._answers import Lost
+from otpy.election._messages import Answer, Send
 from otpy.election._shared.service import Question
+from otpy.terms.errors import StoreError
+from otpy.terms.pid import Pid
 
 LOCK_WAIT = 0.1  # seconds for which a statement may wait for a lock, divided among all waiting jobs
 MAX_BATCH = 2_000  # requests in one job
@@ -22,9 +27,20 @@ LEAST_SHARE = 0.25
 # timeout before the connection is given up, and a batch has time left to be split.
 STATEMENT_SHARE = 0.9
 BATCH_SHARE = 0.25
+# A caller waits a little longer than its worker, whose error says more than a timeout would.
+GRACE_SHARE = 0.2
+LONGEST_GRACE = 0.2  # seconds
 
 # Runs a job on a connection, and returns a result for each of the job's requests.
 Run = Callable[[Any, "Job"], Sequence[Any]]
+
+
+class Locked(StoreError):
+    """A request has met another transaction's lock, so it is worth repeating after a pause."""
+
+
+class Busy(StoreError):
+    """A request was not sent in time, because others came first. The server does answer."""
 
 
 @dataclass(eq=False, slots=True)
@@ -44,6 +60,38 @@ class Request(Question):
     def timeout(self) -> float:
         """The seconds that the request had at its beginning."""
         return self.until - self.began
+
+    @property
+    def given_up_at(self) -> float:
+        return self.until + min(LONGEST_GRACE, GRACE_SHARE * (self.until - self.began))
+
+    def timeout_error(self, answered_at: float) -> StoreError:
+        """Return the error of a request without a result, given the server's latest answer."""
+        if self.is_sent or answered_at < self.began:
+            return StoreError("no answer in time")
+        return Busy("the requests of other elections have left no time for this one")
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Renewal(Request):
+    """A renewal that an elector posts in the name of its requester, which is not woken for it.
+
+    The requester takes over only if the result calls for further requests.
+    """
+
+    elector: Pid
+    order: Send
+    is_answered: bool = False
+
+    def answer(self, node: Node, value: object) -> None:
+        if self.is_answered:
+            return
+        self.is_answered, order = True, self.order
+        if isinstance(value, (float, Lost, Exception)) and not isinstance(value, Locked):
+            node.delivery.put_message(self.elector, Answer(order.number, value))
+        else:
+            left = self.until - clocks.monotonic()
+            node.delivery.put_message(self.caller, (order.number, "renew", order.session, left))
 
 
 @dataclass(eq=False, slots=True)
@@ -82,6 +130,7 @@ class Jobs:
         self._renewals: list[tuple[float, int, Job]] = []
         self._others: list[tuple[float, int, Job]] = []
         self._open: dict[Hashable, Job] = {}  # the batches that further requests can join
+        self._watched: list[tuple[float, int, Renewal]] = []
         self._numbers = itertools.count()
 
     def add(self, request: Request, expects_others: bool) -> None:
@@ -131,6 +180,20 @@ class Jobs:
         """Return the seconds until the next batch of renewals is complete, if there is one."""
         left = self._renewals[0][0] - now if self._renewals else 0.0
         return left if left > 0 else None
+
+    def watch(self, renewal: Renewal) -> None:
+        """Keep the deadline of a renewal, because no process waits for its result."""
+        heapq.heappush(self._watched, (renewal.given_up_at, next(self._numbers), renewal))
+
+    def overdue(self, now: float) -> Iterator[Renewal]:
+        """Yield the watched renewals whose time is up, and forget those that have a result."""
+        watched = self._watched
+        while watched and (watched[0][2].is_answered or watched[0][0] <= now):
+            if not (renewal := heapq.heappop(watched)[2]).is_answered:
+                yield renewal
+
+    def time_to_deadline(self, now: float) -> float | None:
+        return self._watched[0][0] - now if self._watched else None
 
     def _push(self, job: Job) -> None:
         if job.is_renewal:

@@ -76,7 +76,7 @@ class Listener(Service):
                 self.has_listened = True
                 for subscriptions in self.by_user.values():
                     for subscription in subscriptions.values():
-                        self.answer(subscription, None)
+                        subscription.answer(self.node, None)
             case Down(pid=Pid() as user):
                 self._unsubscribe(user)
             case Disconnected() if self.thread is not None:
@@ -98,7 +98,7 @@ class Listener(Service):
         self.by_user.setdefault(user, {})[watch] = subscription
         self.by_name.setdefault(subscription.name, set()).add((user, watch))
         if self.has_listened:
-            self.answer(subscription, None)
+            subscription.answer(self.node, None)
 
     def _unsubscribe(self, user: Pid) -> None:
         for watch, subscription in self.by_user.pop(user, {}).items():

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from otpy import process
 from otpy._system import clocks
-from otpy.election._shared.jobs import Job, Jobs, Request
+from otpy.election._shared.jobs import Job, Jobs, Locked, Renewal, Request
 from otpy.election._shared.service import Service, Services
 from otpy.terms.errors import StartError, StoreError
 from otpy.terms.messages import Down, Exit
@@ -42,10 +42,6 @@ class Link(Protocol):
 
     def connected(self, until: float) -> object:
         """Connect, unless the connection is open. Raises ``StoreError``."""
-
-
-class Locked(StoreError):
-    """A request has met another transaction's lock, so it is worth repeating after a pause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +97,8 @@ class Pool(Service):
     def handle(self, message: object) -> None:
         match message:
             case Request():
+                if isinstance(message, Renewal):
+                    self.jobs.watch(message)
                 self._add_candidate(message)
                 self.jobs.add(message, expects_others=len(self.candidates) > 1)
             case Finished(pid) if pid in self.workers:
@@ -125,7 +123,9 @@ class Pool(Service):
             self._close_surplus()
         elif self._replace_stuck(job, now):
             return 0.0
-        waits = [self.jobs.gathering_time(now)]
+        for renewal in self.jobs.overdue(now):
+            renewal.answer(self.node, renewal.timeout_error(self.jobs.answered_at))
+        waits = [self.jobs.gathering_time(now), self.jobs.time_to_deadline(now)]
         if job is not None and self.connect_at > now:
             waits.append(self.connect_at - now)
         return min(filter(None, waits), default=None)
@@ -190,7 +190,7 @@ class Pool(Service):
     def _give_up(self, worker: Worker, error: StoreError) -> None:
         self._end(worker)
         for request in worker.job.requests if worker.job else ():
-            self.answer(request, error)
+            request.answer(self.node, error)
 
     def _end(self, worker: Worker) -> None:
         del self.workers[worker.pid]
@@ -217,7 +217,7 @@ class Pool(Service):
                 return
             outcome = [outcome] * len(job.requests)
         for request, result in zip(job.requests, outcome, strict=True):
-            self.answer(request, result)
+            request.answer(self.node, result)
 
     def _distrust_others(self, since: float) -> None:
         """Close the connections that have been silent since a failed job began.
@@ -239,7 +239,7 @@ class Pool(Service):
             return
         self.connect_at = now + RECONNECT_PAUSE
         for request in self.jobs.take_all():
-            self.answer(request, error)
+            request.answer(self.node, error)
 
 
 def _work(open_link: Callable[[], Link], pool: Pid) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 from otpy import process
 from otpy._runtime._current import current
+from otpy._runtime.node import Node
 from otpy._runtime.spawning import launch
 from otpy._system import clocks
 from otpy._system.thread_locks import RLock
@@ -22,6 +23,9 @@ class Question:
     """A message to a service. Its caller is a user of that service until the caller ends."""
 
     caller: Pid
+
+    def answer(self, node: Node, value: object) -> None:
+        node.delivery.put_message(self.caller, Result(self, value))
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,16 +55,15 @@ class Service(ABC):
     def advance(self) -> float | None:
         """Do what is due, and return the seconds until more is due."""
 
-    def answer(self, question: Question, value: object) -> None:
-        self.node.delivery.put_message(question.caller, Result(question, value))
-
     def run(self, key: Hashable, first_user: Pid) -> None:
         process.flag(trap_exit=True)
         self._add_user(first_user)
+        mailbox = current().mailbox
         try:
             while self.users:
                 try:
-                    message = process.receive(timeout=self.advance())
+                    # A caller asks one question at a time, so the mailbox soon runs empty.
+                    message = process.receive(timeout=None if mailbox else self.advance())
                 except ReceiveTimeout:
                     continue
                 if isinstance(message, Question):

@@ -2,23 +2,22 @@
 
 import re
 from abc import abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any
 
 from otpy._runtime._current import current
 from otpy._runtime._mistakes import warn_once
 from otpy._stores.address import Url
 from otpy._system import clocks
 from otpy.election._answers import Acquired, Lost, Row, Taken, Undecided
+from otpy.election._messages import Send
 from otpy.election._reports import LOG
-from otpy.election._shared.client import (
-    Busy,
-    Client,
-    attempts,
-)
-from otpy.election._shared.jobs import Job
-from otpy.election._shared.pool import Link, Locked
+from otpy.election._shared.client import Client, attempts
+from otpy.election._shared.jobs import Busy, Job, Locked, Renewal, Run
+from otpy.election._shared.pool import Link
 from otpy.election.store import Now, RowStore, Store, StoreElection
 from otpy.terms.errors import StoreRefused
+from otpy.terms.pid import Pid
 
 FORMAT = 1  # of the table in SQL
 BUSY_PAUSE = 0.05  # seconds until a candidate asks again after its request has found no room
@@ -47,6 +46,16 @@ class SharedStore[L: Link](Store[int]):
     @abstractmethod
     def _acquire(self, until: float) -> Acquired[int] | Taken[int]:
         """Do what ``acquire`` does, by a deadline on the monotonic clock."""
+
+    @abstractmethod
+    def _renewal(self, token: int) -> tuple[Hashable, Run, Any]:
+        """Return the batch of a renewal, the function that runs that batch, and its own value."""
+
+    def _otpy_post_renewal(self, order: Send, elector: Pid, requester: Pid) -> bool:
+        self.seen = max(self.seen, order.session)
+        batch, run, value = self._renewal(order.session)
+        request = requester, self.candidate, run, clocks.monotonic() + order.timeout, batch, value
+        return self.client.post(Renewal(*request, is_renewal=True, elector=elector, order=order))
 
     def is_free(self, timeout: float) -> bool:
         return self.holder(timeout) is None
@@ -124,9 +133,9 @@ class TableStore[L: Link](SharedStore[L], RowStore):
     def _take(self, until: float) -> Acquired[int] | Taken[int]:
         """Try to take the row."""
 
-    @abstractmethod
     def _renew(self, token: int, until: float) -> float | None:
         """Return the time before the renewal, or None if the row is locked or lost."""
+        return self.client.ask_together(*self._renewal(token), until, is_renewal=True)
 
 
 def warn_of_risks(risks: Sequence[str], server: str) -> None:

@@ -1,10 +1,12 @@
 """The requests of a candidate with ``spread=True``, which may leave a free key to another node."""
 
 from otpy.election._answers import Acquired, Holder, Lost, Taken, Undecided
-from otpy.election._shared.client import Busy
+from otpy.election._messages import Send
+from otpy.election._shared.jobs import Busy
 from otpy.election._spread.balancer import Balancer
 from otpy.election._spread.bids import PREFIX, node_of
 from otpy.election.store import RowStore, Store
+from otpy.terms.pid import Pid
 
 CHECKS = 4  # polls in one interval of the balancer, to see if another node has taken the key
 
@@ -51,6 +53,9 @@ class SpreadStore(Store[int]):
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         return self.store.renew(session, timeout)
+
+    def _otpy_post_renewal(self, order: Send, elector: Pid, requester: Pid) -> bool:
+        return self.store._otpy_post_renewal(order, elector, requester)
 
     def release(self, session: int, timeout: float) -> None:
         self.balancer.taking.discard(self.store.name)  # its term may never have begun

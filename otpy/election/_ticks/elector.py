@@ -21,7 +21,7 @@ from otpy.election._elector import ElectedTerm, Elections, Elector, Leads, Optio
 from otpy.election._machine import FOREVER
 from otpy.election._messages import Resign, Surrendered, TermRecord, Why
 from otpy.election._reports import LOG
-from otpy.election._shared.pool import Locked
+from otpy.election._shared.jobs import Locked
 from otpy.election._ticks.rivals import Rivals
 from otpy.election._ticks.store import election_of
 from otpy.election._ticks.yielding import yield_name

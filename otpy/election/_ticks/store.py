@@ -13,11 +13,13 @@ from typing import Any
 from otpy._runtime._role import Role
 from otpy._runtime.node import Node
 from otpy.election._in_database import election_at
+from otpy.election._messages import Send
 from otpy.election._shared.stores import TableStore
 from otpy.election._stand_ins import StandInStore
 from otpy.election._ticks.rivals import Rivals
 from otpy.election.store import TTL, Acquired, Holder, Lost, Now, Store, StoreElection, Taken
 from otpy.terms._doubling import Doubling
+from otpy.terms.pid import Pid
 
 PREFIX = "otpy ticks "  # of the names of these rows
 # A row has a digest in place of a long name, and of one such as a URL, which may contain a secret.
@@ -98,6 +100,9 @@ class TickStore(Store[int]):
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         return self.store.renew(session, timeout)
+
+    def _otpy_post_renewal(self, order: Send, elector: Pid, requester: Pid) -> bool:
+        return self.store._otpy_post_renewal(order, elector, requester)
 
     def release(self, session: int, timeout: float) -> None:
         self.store.release(session, timeout)
