@@ -10,6 +10,7 @@ These rules make it safe:
   timeline, a token is at least its time in microseconds, as in MySQL.
 - Take-overs and renewals are on the server's disk before they are answered, whatever
   ``synchronous_commit`` is. Otherwise a crash could undo one, and two processes would lead.
+  A release does not wait for the disk, because a row whose release was undone still expires.
 - Before a term begins, its candidate ends the fenced transactions of earlier ones (``_fence``).
 
 The table's comment names its format. A table without that comment has format 1.
@@ -44,9 +45,9 @@ from otpy._stores.tables import report_vanished
 from otpy._system import clocks
 from otpy.election._answers import Acquired, Blocked, Holder, Row, Taken
 from otpy.election._fence import hooks
-from otpy.election._fence.mark import Mark
+from otpy.election._fence.mark import Mark, election_lock
 from otpy.election._fence.places import find_place, server_at
-from otpy.election._fence.sweep import StillOpen, sweep
+from otpy.election._fence.sweep import IS_ANY_MARKED, StillOpen, sweep
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._postgres_notices import listen, warn_of_refused_notices
@@ -86,13 +87,15 @@ RIGHTS: Final = """
 GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_elections TO ...;
 GRANT USAGE ON SEQUENCE otpy_election_tokens TO ...;
 """
-# All statements of one message are one transaction, so the server never waits for the client while
+# A transaction is always within one message, so the server never waits for the client while
 # it holds a lock.
 BEGIN: Final = """
 SET LOCAL synchronous_commit = on;
 SET LOCAL statement_timeout = %(statement_timeout)s;
 SET LOCAL lock_timeout = %(lock_timeout)s;
 """
+# Ends that transaction within a message. Without ``BEGIN``, the server would log a warning.
+COMMIT: Final = "BEGIN; COMMIT;"
 IN_SCHEMA: Final = "SET LOCAL search_path = %(schema)s;"
 INSPECT: Final[Any] = f"""
 SELECT obj_description(pg_class.oid, 'pg_class') {NAMED.format("otpy_elections")}
@@ -101,7 +104,8 @@ SELECT to_regclass('otpy_election_tokens') IS NOT NULL;
 """
 FIND_SCHEMA: Final = "SELECT 1 FROM pg_namespace WHERE nspname = %(schema)s;"
 HOLDER: Final = """
-SELECT candidate, token, extract(epoch FROM until - clock_timestamp())::float8
+SELECT candidate, token, extract(epoch FROM until - clock_timestamp())::float8,
+    'otpy_elections'::regclass::oid
 FROM otpy_elections WHERE name = %(name)s AND until > clock_timestamp();
 """
 READ: Final = """
@@ -169,6 +173,7 @@ WITH asked AS (
 SELECT array(SELECT place FROM asked EXCEPT SELECT place FROM renewed);
 """
 RELEASE: Final = """
+SET LOCAL synchronous_commit = off;
 UPDATE otpy_elections SET until = 'epoch'
 WHERE name = %(name)s AND token = %(token)s AND until > 'epoch'
 """
@@ -308,14 +313,26 @@ class Table:
         """Return the rows of each statement that has some. Raises as ``Database.ask``."""
         return self.client.ask(partial(self.run, statements=statements, **values), until)
 
-    def run(self, database: "Database", job: Job, statements: LiteralString, **more: Any) -> Rows:
-        """Do what ``ask`` does, in the worker that has the connection."""
+    def run(
+        self,
+        database: "Database",
+        job: Job,
+        statements: LiteralString,
+        after_commit: LiteralString = "",
+        **more: Any,
+    ) -> Rows:
+        """Do what ``ask`` does, in the worker that has the connection.
+
+        The statements ``after_commit`` are a second transaction in the same message.
+        """
         limits = {
             "statement_timeout": _milliseconds(job.statement_time),
             "lock_timeout": _milliseconds(job.lock_wait),
         }
         begin = BEGIN if self.schema is None else BEGIN + IN_SCHEMA
         timeout = job.until - clocks.monotonic()
+        if after_commit:
+            statements += COMMIT + begin + after_commit
         try:
             return database.ask(begin + statements, self._values | limits | more, timeout)
         except StoreError as error:
@@ -386,6 +403,8 @@ class PostgresStore(TableStore["Database"]):
         self.table = Table(election, self.client)
         self.take: LiteralString = TAKE
         self.notify: LiteralString = NOTIFY
+        self._table_oid: int | None = None  # as the latest attempt to take the row has found it
+        self._may_list = True  # False once the server has refused to look for marks
         self._url = election.url
         self._where = election._otpy_address, election.schema
 
@@ -455,13 +474,22 @@ class PostgresStore(TableStore["Database"]):
         found = self.table.rows(database, job, READ, names=names)
         return {name: Row(*columns) for name, *columns in found}
 
-    def _try_to_take(self, database: "Database", job: Job) -> tuple[Mark, float] | Taken[int]:
-        sent = self.now()
-        taken, holder = self.table.run(database, job, self.take)
+    def _try_to_take(self, database: "Database", job: Job) -> tuple[Mark, float, bool] | Taken[int]:
+        """Return the term's mark, the time before the request, and whether to sweep.
+
+        A follower knows the election's lock. It looks for marks in the same message, but only after
+        it has committed its claim to the row. Usually there are none, which saves a round trip.
+        """
+        sent, known = self.now(), self._table_oid
+        lock = None if known is None else election_lock(known, self.name)
+        look = IS_ANY_MARKED if known is not None and self._may_list else ""
+        taken, holder, *marks = self.table.run(database, job, self.take, look, lock=lock)
+        self._table_oid = holder[0][3] if holder else known
         if taken:
             token, name, schema, oid = taken[0]
             where = name, schema, oid, server_at(self._url)
-            return Mark(self.name, self.candidate, token, *where), sent
+            is_clear = oid == known and marks == [[(token, False)]]
+            return Mark(self.name, self.candidate, token, *where), sent, not is_clear
         if not holder or holder[0][0] == self.candidate:
             raise self.locked()
         return Taken(max(0.0, holder[0][2]), token=holder[0][1])
@@ -484,13 +512,15 @@ class PostgresStore(TableStore["Database"]):
         hooks.protect(find_place(ask, self._url, ask(f"SELECT {PLACE}")[1], Mark.table))
         _PROTECTED.add(self._where)
 
-    def _begin_term(self, mark: Mark, sent: float, until: float) -> Acquired[int] | Taken[int]:
+    def _begin_term(
+        self, mark: Mark, sent: float, must_sweep: bool, until: float
+    ) -> Acquired[int] | Taken[int]:
         """End the transactions of earlier leaders, now that this candidate has the row."""
         ask = partial(self.table.ask, until=until, token=mark.token)
         # The sweep gets half of the remaining time, so that there is time left to release the row.
         halfway = (clocks.monotonic() + until) / 2
         try:
-            swept = sweep(ask, mark, halfway)
+            swept = sweep(ask, mark, halfway) if must_sweep else mark
         except StillOpen as cause:
             # Release the row, because another candidate may have the right to end the transaction.
             # Send no NOTIFY, because two candidates without that right would keep waking each
@@ -503,7 +533,9 @@ class PostgresStore(TableStore["Database"]):
 
     def _prepare(self, error: StoreError, until: float) -> None:
         """Remove what keeps the key from being taken, or raise ``error``."""
-        if sqlstate(error) == NO_TABLE:
+        if is_lasting(error) and self._table_oid is not None and self._may_list:
+            self._may_list = False
+        elif sqlstate(error) == NO_TABLE:
             self.table.create(until)
         elif is_lasting(error) and self.take is TAKE and not self._has_timeline(until):
             self.take = TAKE_WITHOUT_TIMELINE

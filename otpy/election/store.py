@@ -58,6 +58,10 @@ class Store[S](ABC):
         """Return the number of servers; a request after a failed one goes to the next of them."""
         return 1
 
+    def _otpy_expect_free(self) -> None:
+        """Note that the watch has reported a change, so the next ``acquire`` will likely win."""
+        return
+
     def _otpy_post_renewal(self, order: Send, elector: Pid, requester: Pid) -> bool:
         """Begin a renewal without waiting, and return whether the elector will get an answer."""
         return False

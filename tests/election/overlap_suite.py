@@ -61,7 +61,7 @@ class Contest:
             self.let_pass(max(0.0, leader.until - TOLERANCE - self.now()) / self.ttl)
             self.rival.acquire()
             if isinstance(self.rival.store, TableStore):  # only a first request writes at once
-                self.rival.store.has_asked = False
+                self.rival.store.reads_first = False
                 self.rival.acquire()
 
     def at_each_line(self, prepare, request, event):

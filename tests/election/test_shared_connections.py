@@ -4,6 +4,8 @@ import logging
 import os
 import re
 import signal
+import threading
+import time
 from collections import Counter
 from contextlib import closing, contextmanager
 from functools import partial
@@ -12,8 +14,12 @@ import psycopg
 import pymysql
 import pytest
 
-from otpy import Leader, Ok, Redis, election, process, supervisor
+from otpy import Leader, Ok, Postgres, Redis, StoreError, election, process, self_pid, supervisor
+from otpy.election._messages import Answer, Send
+from otpy.election._postgres import READ, TAKE, Table
+from otpy.election._shared.jobs import Renewal
 from otpy.testing import eventually
+from tests.election.fixtures import unshared
 from tests.helpers.servers import ORACLE
 from tests.helpers.waiting import until
 
@@ -149,6 +155,58 @@ def test_all_followers_take_over_long_before_the_ttl(store):
     second = store.start(ttl=600.0, form=returning)
     supervisor.stop(first.supervisor)
     second.lead()
+
+
+@ALL
+def test_a_renewal_does_not_wake_its_requester(store, monkeypatch):
+    renewed, answer = set(), Renewal.answer
+
+    def record(renewal, node, value):
+        if isinstance(value, float):
+            renewed.add(renewal.elector)
+        answer(renewal, node, value)
+
+    monkeypatch.setattr(Renewal, "answer", record)
+    store.start(NAMES[:3], ttl=1.0)
+    eventually(lambda: len(renewed) == 3)
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_a_renewal_fails_in_time_although_its_worker_hangs(store):
+    def elector(test):
+        requests = Postgres("job", store.url).store("ann", time.monotonic)
+        token, is_over = requests.acquire(None, 60).session, threading.Event()
+        requests._renew_all = lambda *_: [is_over.wait(60) and 0.0]
+        assert requests._otpy_post_renewal(Send(7, "renew", token, 0.1), test, self_pid())
+        process.receive(str)
+        is_over.set()
+
+    pid = process.spawn_link(elector, self_pid())
+    answer = process.receive(Answer, timeout=60)
+    process.send(pid, "over")
+    assert answer.number == 7
+    assert isinstance(answer.result, StoreError)
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_a_follower_that_was_notified_takes_over_in_one_round_trip(store, monkeypatch):
+    first = store.start(["job"], ttl=600.0).lead(["job"])
+    ((leader,),) = store.sql("SELECT candidate FROM otpy_elections")
+    asked, run = [], Table.run
+
+    def record(table, database, job, statements, *more, **values):
+        rows = run(table, database, job, statements, *more, **values)
+        if table.client.candidate != leader:
+            asked.append(statements)
+        return rows
+
+    monkeypatch.setattr(Table, "run", record)
+    second = store.start(["job"], ttl=600.0, form=unshared)
+    eventually(lambda: READ in asked and TAKE in asked)  # it watches and follows
+    asked.clear()
+    supervisor.stop(first.supervisor)
+    second.lead(["job"])
+    assert asked == [TAKE]
 
 
 @SQL

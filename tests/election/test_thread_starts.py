@@ -103,6 +103,7 @@ class Failing(Memory):
     def store(self, candidate, now):
         self.made.append("store")
         if self.made.count("store") == 1:
+            eventually(lambda: "watch" in self.made)
             process.exit("broken")
         return super().store(candidate, now)
 
@@ -114,8 +115,7 @@ class Failing(Memory):
 def test_the_replacements_after_a_failure(starts, node):
     election = Failing("job")
     tree = lead(lambda _: election)
-    eventually(lambda: "watch" in election.made)
-    assert election.made.count("store") >= 2
+    eventually(lambda: min(map(election.made.count, ("store", "watch"))) >= 2)
     supervisor.stop(tree)
 
 

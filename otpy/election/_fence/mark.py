@@ -38,7 +38,7 @@ class Mark:
         The key includes the table's OID, which does not depend on how a candidate names the table.
         The OID also keeps tenants apart, because each tenant has its own table.
         """
-        return lock_key(f"otpy fence\0{self.table_oid}\0{self.name}")
+        return election_lock(self.table_oid, self.name)
 
     @property
     def condition(self) -> str:
@@ -105,6 +105,10 @@ class ReadOnly:
 
     name: str
     place: Place
+
+
+def election_lock(table_oid: int, name: str) -> int:
+    return lock_key(f"otpy fence\0{table_oid}\0{name}")
 
 
 def lock_key(text: str) -> int:

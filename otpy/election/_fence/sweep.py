@@ -39,6 +39,11 @@ SELECT virtualtransaction, pid {MARKED};
 SELECT token FROM otpy_elections
 WHERE name = %(name)s AND token = %(token)s AND candidate = %(candidate)s;
 """
+# The short form of ``LIST``, for a candidate that does not know yet whether it has got the row.
+IS_ANY_MARKED: Final = f"""
+SELECT token, EXISTS(SELECT {MARKED}) FROM otpy_elections
+WHERE name = %(name)s AND candidate = %(candidate)s;
+"""
 END: Final = f"""
 SELECT pg_terminate_backend(pid) {MARKED}
 AND virtualtransaction = ANY(%(transactions)s::text[]) AND pid = ANY(%(pids)s::int[]);

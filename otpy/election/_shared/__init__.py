@@ -10,5 +10,7 @@ election from costing another its lease:
   holds no connection.
 - A connection that hangs is replaced as soon as another request can wait for it no longer.
 
-Stores and watches wait only for messages here, so an election needs no thread either.
+Stores and watches wait only for messages here, so an election needs no thread either. An elector
+gives its renewals to the pool itself, and the requester wakes only for one that needs further
+requests (``jobs.Renewal``).
 """

@@ -58,12 +58,12 @@ class Service(ABC):
     def run(self, key: Hashable, first_user: Pid) -> None:
         process.flag(trap_exit=True)
         self._add_user(first_user)
-        mailbox = current().mailbox
+        me = current()
         try:
             while self.users:
                 try:
                     # A caller asks one question at a time, so the mailbox soon runs empty.
-                    message = process.receive(timeout=None if mailbox else self.advance())
+                    message = process.receive(timeout=None if me.mailbox else self.advance())
                 except ReceiveTimeout:
                     continue
                 if isinstance(message, Question):

@@ -68,19 +68,22 @@ class TableStore[L: Link](SharedStore[L], RowStore):
     """A store whose keys are the rows of an SQL table."""
 
     schema: str | None = None
-    has_asked = False  # whether the server has accepted a request for the row
+    reads_first = False  # whether the next ``acquire`` expects another candidate to hold the row
     deletes_row = False  # whether a release deletes the row, so that a missing row is no lost data
 
     def _acquire(self, until: float) -> Acquired[int] | Taken[int]:
         # A follower only reads, which many can do in one statement. But its first request is a
         # write, so that a missing right shows at the start and not at the takeover.
-        row = self.own_row(until) if self.has_asked else None
+        row = self.own_row(until) if self.reads_first else None
         if row is not None and row.candidate != self.candidate:
             self.seen = max(self.seen, row.token)
             return Taken(row.seconds_left, token=row.token or None)
         answer = self._take(until)
-        self.has_asked = True
+        self.reads_first = True
         return answer
+
+    def _otpy_expect_free(self) -> None:
+        self.reads_first = False
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         until = clocks.monotonic() + timeout

@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
-from otpy import Postgres, StoreRefused, election
+from otpy import Postgres, StoreRefused, election, task
 from otpy.election._fence import sweep
-from otpy.election._fence.mark import Mark
+from otpy.election._fence.mark import Mark, election_lock
 from otpy.election._postgres import SCHEMA
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, NUMBERS, inside, leads
@@ -97,6 +97,41 @@ def test_a_candidate_that_froze_in_its_sweep_spares_the_present_leader(shop, fro
     assert store.acquire(None, 60).session is None
     assert (freezes, shop.marks()) == ([], 1)
     connection.commit()
+
+
+def follower(shop):
+    """Return the store of a candidate that has followed a leader whose lease is now over."""
+    chosen = Postgres(shop.name, shop.server.url(), 600)
+    leader, store = (chosen.store(name, time.monotonic) for name in ("leader", "follower"))
+    assert leader.acquire(None, 60).session is not None
+    assert store.acquire(None, 60).session is None
+    shop.expire()
+    return store
+
+
+def test_a_follower_looks_for_marks_only_after_its_commit(shop):
+    store, gate, old = follower(shop), shop.connection(), shop.connection()
+    shop.server.sql("""
+        CREATE FUNCTION pass_gate() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN SET LOCAL lock_timeout = 0; LOCK invoice; RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER gate AFTER UPDATE ON otpy_elections INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION pass_gate()""")
+    shop.cleanup.callback(shop.server.sql, "DROP FUNCTION pass_gate CASCADE")
+    ((oid,),) = shop.server.sql("SELECT 'otpy_elections'::regclass::oid")
+    gate.execute("LOCK invoice")
+    taking = task.async_(store.acquire, None, 60)
+    eventually(lambda: shop.server.sql("SELECT pid FROM pg_locks WHERE NOT granted"))
+    old.execute("SELECT pg_advisory_xact_lock_shared(%s)", [election_lock(oid, shop.name)])
+    gate.rollback()
+    assert task.await_(taking, 60).session is not None
+    assert shop.marks() == 0
+
+
+def test_a_follower_that_may_not_list_locks_takes_over(shop):
+    store = follower(shop)
+    shop.server.sql("ALTER VIEW pg_catalog.pg_locks RENAME TO hidden_locks")
+    shop.cleanup.callback(shop.server.sql, "ALTER VIEW pg_catalog.hidden_locks RENAME TO pg_locks")
+    assert store.acquire(None, 60).session is not None
 
 
 def test_a_candidate_without_the_right_waits_until_it_gets_the_remedy(shop, node):
