@@ -129,6 +129,21 @@ def test_a_holder_that_has_waited_in_a_split_restarts(shop, kind):
     assert shop.inits() == [A, B, B]
 
 
+@pytest.mark.parametrize(("end", "inits"), [("stop", [A, B, B]), ("kill", [A, B])])
+def test_a_holder_that_has_never_seen_its_rival_restarts_if_that_has_left(shop, end, inits):
+    for name in NODES:
+        shop.start(name)
+    shop.cut_off = {B}
+    shop.sim.kill(A) if end == "kill" else shop.sim.partition([A], [B])
+    shop.sim.let_pass(30)
+    if end == "stop":
+        shop.stop(A)
+        shop.sim.let_pass(1)
+    shop.cut_off = set()
+    shop.check_billing()
+    assert shop.inits() == inits
+
+
 def test_it_handles_its_casts_and_terminates_before_it_restarts(shop, caplog):
     caplog.set_level("INFO", "otpy.supervisor")
     for name in NODES:

@@ -86,7 +86,8 @@ class TickElector(Elector):
     def __init__(self, name_term: NameTerm) -> None:
         holder = name_term.holder
         node = holder.node
-        self.rivals = Rivals(holder.pid, node.clock.boottime(), [*node.connections.peers.values()])
+        peers = [*node.connections.peers.values()]
+        self.rivals = Rivals(holder.pid, node.clock.boottime(), peers, name_term.may_have_rival)
         super().__init__(holder.pid, Options(election_of(node, name_term.name, self.rivals)), None)
         self.until = -FOREVER  # when the latest term expires, or would have expired
         self.name_term = name_term

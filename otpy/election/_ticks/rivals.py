@@ -11,6 +11,9 @@ the row before each attempt to take it, also if the row has expired:
 | has vanished, and was the holder's own | yes, because a rival deletes the row when it leaves |
 | has vanished, and was of a node that was connected at ``init`` | no, that was the hand-over |
 | has vanished, and was of any other node | yes, because that node was alive |
+
+A holder that has taken the name from a node that lost its connection expects that node's row, even
+if it has never read it. A node that has died leaves its row behind.
 """
 
 from collections.abc import Container
@@ -29,13 +32,15 @@ class Rivals:
     holder: Pid
     began: float  # the time before ``init``, on the clock of leases
     peers: Container[Creation]  # the nodes that were connected then, and so had no other holder
+    expects_row: bool  # True if only a rival could have deleted the row
     has_worked: bool = False
-    expects_row: bool = False  # True if only a rival could have deleted the row
 
     def note(self, row: Row | None, asked_at: float) -> None:
         """Judge the answer to a read that was sent at ``asked_at``."""
+        since = self.began + LAST_RENEWAL_TIME
         if row is None or not row.candidate:  # MySQL shows a new row before its candidate
-            self.has_worked |= self.expects_row
+            self.has_worked |= self.expects_row and asked_at > since
+            self.expects_row = False
             return
         pid = pid_from_stored(row.candidate)
         node = pid.creation if isinstance(pid, Pid) else None
@@ -43,4 +48,4 @@ class Rivals:
             self.expects_row = pid == self.holder
         else:
             self.expects_row = node not in self.peers
-            self.has_worked |= asked_at + row.seconds_left - TTL > self.began + LAST_RENEWAL_TIME
+            self.has_worked |= asked_at + row.seconds_left - TTL > since
