@@ -257,6 +257,7 @@ class ReplayChecks:
         """Return whether this leader may send its state to a member that has this record."""
         if record is None or not self.is_bound_by(record) or self.is_overruled(record):
             return True
-        if self.can_replay(record):
+        # The copy for one member ends the replays, so the next member gets the same verdict.
+        if record in self.refuted or self.can_replay(record):
             return not self.is_refuted(record)
         return record.code not in self.replicated.unconfirmed

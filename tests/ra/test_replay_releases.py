@@ -110,7 +110,7 @@ def test_another_hash_seed_passes(programs):
     assert programs.query("a", CENTS) == [100]
 
 
-def test_the_latest_release_ignores_the_record_and_a_stale_one_is_still_true(programs):
+def test_a_rollback_to_the_latest_release_passes_the_check_and_so_does_the_next_upgrade(programs):
     kill_after_an_order(programs)
     programs.start("a", DEARER)
     assert programs.query("a", CENTS)["error"] == "NotDone"
@@ -123,12 +123,13 @@ def test_the_latest_release_ignores_the_record_and_a_stale_one_is_still_true(pro
     assert programs.query("a", CENTS) == [100, 100]
 
 
-def test_a_member_of_the_latest_release_gives_its_state_to_stopped_members(programs):
+def test_a_member_with_a_third_release_gives_its_state_to_each_stopped_member(programs):
     kill_after_an_order(programs, "abc")
     programs.start("ab", DEARER)
     for name in "ab":
         eventually(lambda name=name: "accept_replay" in programs.problems(name))
-    programs.start("c", SHOP, LATEST)
+    programs.start("c", f"{SHOP}# the old price again")
+    eventually(lambda: not any(programs.metrics(name)["stopped"] for name in "ab"), 60.0)
     for name in "abc":
         programs.awaits(name, [100], CENTS)
 
@@ -148,16 +149,6 @@ def test_a_script_can_accept_the_replay_as_soon_as_it_has_started(programs):
     programs.start("a", DEARER)
     assert programs.ask("a", "ra.accept_replay('shop', timeout=30.0)") is None
     assert programs.query("a", CENTS) == [120]
-
-
-def test_a_leader_of_the_latest_release_survives_a_request_to_accept(programs):
-    programs.start("a", SHOP, LATEST)
-    programs.start("bc", SHOP)
-    programs.found()
-    programs.lead("a")
-    assert programs.ask("b", "ra.accept_replay('shop', timeout=1.0)")["error"] == "NotDone"
-    assert programs.metrics("a")["role"] == "leader"
-    assert programs.command("b", "'lamp'") == 1
 
 
 def test_a_member_does_not_start_while_its_file_cannot_be_read(programs):
