@@ -68,10 +68,10 @@ def read_bank(places: list[str]) -> list[Any]:
     return [transfers, [one.error for one in state.failures]]
 
 
-def start_cron(ledger: str | None, home: str | None = None, job: str = "remind") -> None:
+def start_cron(ledger: str | None, home: str | None = None, job: str | None = "remind") -> None:
     """Start cron with jobs that seem to be imported from ``/srv/shop``.
 
-    ``job`` is the name under which it runs stored entries.
+    ``job`` is the name under which it runs stored entries, if it does.
     """
     jobs = sys.modules["jobs"] = types.ModuleType("jobs")
     jobs.__file__ = "/srv/shop/jobs.py"
@@ -82,9 +82,11 @@ def start_cron(ledger: str | None, home: str | None = None, job: str = "remind")
     crontab = [("0 0 29 2 *", jobs.report, {"name": name}) for name in ENTRIES]
     jobs.remind = lambda *args, slot, **kwargs: REMINDED.append((slot.name, args, kwargs))
     jobs.remind.__module__ = "jobs"
-    options = {"crontab": crontab, "jobs": {job: jobs.remind}} | (
-        {} if ledger is None else {"ledger": ledger}
-    )
+    options: dict[str, Any] = {"crontab": crontab}
+    if job is not None:
+        options["jobs"] = {job: jobs.remind}
+    if ledger is not None:
+        options["ledger"] = ledger
     supervisor.start_link([(cron.Cron, options)], strategy="one_for_one", name="jobs")
 
 

@@ -28,6 +28,7 @@ from otpy._distribution.directory import Directory
 from otpy._distribution.file_lock import FileLock
 from otpy._system.users import user_id
 from otpy.election._fence.mark import Mark
+from otpy.election._fence.sweep import session_name
 from otpy.horde._storage import archive
 from otpy.horde._storage.sqlite import Sqlite
 from otpy.horde._storage.table import table_at
@@ -324,6 +325,19 @@ def test_the_fence_has_the_lock_that_a_release_has_taken(sample) -> None:
     assert mark.lock == stored["lock"]
 
 
+@each_sample("session.json", since="1.0")
+def test_the_sessions_of_a_command_have_the_name_that_a_release_has_given_them(sample) -> None:
+    stored = json.loads(sample.read_text())
+    mark = Mark(stored["election"], "anybody", 1, "shop", "public", stored["table_oid"])
+    assert session_name(mark) == stored["application_name"]
+
+
+@each_sample("values-spread", since="1.0")
+def test_stored_spread_elections_are_read_whole(reader, sample) -> None:
+    stored = reader.ask("stored_leaders:read_values", str(sample))
+    assert [text.endswith("spread=True)") for text in stored] == [True] * 4
+
+
 @each_sample("lead.db", since="0.8")
 def test_otpy_lead_goes_on_with_the_token_of_its_stored_election(sample, tmp_path) -> None:
     file = copied(sample, tmp_path / "shop.db")
@@ -390,6 +404,12 @@ def test_the_stored_index_of_tags_is_kept_and_no_other_is_added(reader, sample, 
 @each_sample("values-attributes", since="0.4")
 def test_stored_attributes_and_typed_requests_are_read_whole(reader, sample) -> None:
     reader.ask("stored_auctions:read_values", str(sample))
+
+
+@each_sample("values-fields", since="1.0")
+def test_a_field_that_an_older_class_has_saved_comes_back(reader, sample) -> None:
+    expected = [["tea", 19], ["jam", 19], ["gin", 19]]
+    assert reader.ask("stored_fields:read_values", str(sample)) == expected * 2
 
 
 @each_sample("values")

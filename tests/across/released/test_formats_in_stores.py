@@ -4,8 +4,10 @@ Each test of an election first prolongs the term of the stored leader, which has
 """
 
 import json
+import re
 from contextlib import closing
 from functools import partial
+from uuid import uuid4
 
 import pytest
 
@@ -13,6 +15,7 @@ from otpy._distribution.cookie import signing_key
 from otpy._joining.roster import proof_of
 from otpy._joining.setting import TABLES, kind_of
 from otpy.testing import eventually
+from tests.across.released import leaders
 from tests.across.released.members import COOKIE
 from tests.across.released.samples import (
     check_keys,
@@ -77,6 +80,41 @@ def test_once_holds_the_lock_that_a_release_waits_for(servers, reader, sample, k
     reader.ask("stored_orders:begin_migration", kind, url)
     assert server.sql(is_free, lock) == [(False,)]
     reader.ask("stored_orders:finish_migration")
+
+
+@pytest.fixture
+def result_of(servers, start_members):
+    """Runs a function of ``leaders.py`` on the current version, in an empty database."""
+    server, database, start = servers("postgres"), f"leaders_{uuid4().hex}", start_members()
+    server.sql(f"CREATE DATABASE {database}")
+
+    def start_one(short, **options):
+        return start({"imports": "stored_shop", **options}, **{short: "current"})[0]
+
+    return lambda function: function(start_one, server.url(database=database))
+
+
+@each_sample("ticks.json", since="1.0")
+def test_ticks_hold_the_rows_of_postgres_that_a_release_waits_for(result_of, sample):
+    assert result_of(leaders.rows_of_ticks) == json.loads(sample.read_text())
+
+
+@each_sample("bid.json", since="1.0")
+def test_a_bid_in_postgres_has_the_row_that_a_release_reads(result_of, sample):
+    def meaning(rows):
+        """The name of each row, its node, and the election whose term its token names."""
+        terms = {token: name for name, candidate, token in rows if candidate.startswith("a@")}
+        return [
+            (name, re.fullmatch(r"(.+)/\w+\.\w+/\d+", candidate)[1], terms[token])
+            for name, candidate, token in rows
+        ]
+
+    assert meaning(result_of(leaders.rows_of_a_bid)) == meaning(json.loads(sample.read_text()))
+
+
+@each_sample("job-lock.json", since="1.0")
+def test_a_cron_job_holds_the_lock_of_postgres_that_a_release_looks_for(result_of, sample):
+    assert result_of(leaders.lock_of_job) == json.loads(sample.read_text())
 
 
 @each_sample("redis.json")

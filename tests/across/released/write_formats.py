@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -20,7 +21,9 @@ from otpy import start_node
 from otpy._distribution.cookie import stored_cookie
 from otpy.discovery import Static
 from otpy.testing import eventually
+from tests.across.released import leaders
 from tests.across.released.members import COOKIE, HERE, Member, ask_all, leading_with
+from tests.helpers.programs import PYTHON, own_home
 from tests.helpers.releases import CURRENT
 from tests.helpers.servers import consul, etcd, kubernetes, mariadb, postgres, redis
 
@@ -134,7 +137,7 @@ def raft_epoch(target: Path, temporary: Path) -> None:
 def default_ledger(target: Path, temporary: Path) -> None:
     """The folder ``~/.otpy/cron``, with the ledger of the jobs in ``/srv/shop``."""
     member = start(temporary)
-    member.ask("stored_shop:start_cron", None, str(temporary), "other")
+    member.ask("stored_shop:start_cron", None, str(temporary), None)  # this file allows no "jobs"
     member.ask("stored_shop:write_cron", "log")
     (file,) = (temporary / ".otpy" / "cron").glob("*.db")
     member.ask("stored_shop:write_entries", "log", f"sqlite:///{file}")
@@ -211,26 +214,12 @@ def sqlite_renewal(target: Path, temporary: Path) -> None:
     shutil.copy(renewal, target)
 
 
-def election_values(target: Path, temporary: Path) -> None:
-    """The elections of ``election.in_database``, as Raft or a durable server would store them."""
-    member = start(temporary)
-    member.ask("stored_elections:write_values", str(target))
-    member.stop()
-
-
 def election_of_lead(target: Path, temporary: Path) -> None:
     """The SQLite database of ``otpy lead``, while its program runs."""
     with leading_with(CURRENT, "a", temporary / "shop.db") as lead:
         lead.prints("token=")
         with closing(sqlite3.connect(temporary / "shop.db")) as database:
             database.execute("VACUUM INTO ?", [str(target)])
-
-
-def command_values(target: Path, temporary: Path) -> None:
-    """Child specs of ``Command``, as Raft or a durable server would store them."""
-    member = start(temporary)
-    member.ask("stored_commands:write_values", str(target))
-    member.stop()
 
 
 def lock_of_fence(target: Path, temporary: Path) -> None:
@@ -240,6 +229,29 @@ def lock_of_fence(target: Path, temporary: Path) -> None:
         lock = member.ask("stored_elections:lock_of_fence", server.url())
         member.kill()
     target.write_text(json.dumps(lock, indent=2) + "\n")
+
+
+def result_in_postgres(function, target: Path, temporary: Path) -> None:
+    """The result of a function of ``leaders.py``."""
+    with closing(postgres.Server()) as server:
+        result = function(partial(start, temporary), server.url())
+    target.write_text(json.dumps(result, indent=2) + "\n")
+
+
+def session_of_command(target: Path, temporary: Path) -> None:
+    """The name that PostgreSQL shows for a session of the program of ``otpy lead``."""
+    program = (
+        "import psycopg, sys; "
+        "print(*psycopg.connect(sys.argv[1]).execute('SHOW application_name').fetchone(), 'is it')"
+    )
+    with closing(postgres.Server()) as server:
+        words = ["lead", NAME, "--once", "--", PYTHON, "-c", program, server.url()]
+        env = own_home(temporary, OTPY_ELECTION=server.url())
+        output = subprocess.check_output([PYTHON, "-m", "otpy", *words], cwd=temporary, env=env)
+        ((table_oid,),) = server.sql("SELECT 'otpy_elections'::regclass::oid")
+    (name,) = re.findall("(.*) is it", output.decode())
+    session = {"election": NAME, "table_oid": table_oid, "application_name": name}
+    target.write_text(json.dumps(session, indent=2) + "\n")
 
 
 def election_records(target: Path, temporary: Path) -> None:
@@ -333,19 +345,15 @@ def stored_keys(target: Path, temporary: Path) -> None:
         database.execute("VACUUM INTO ?", [str(target)])
 
 
-def values_with_attributes(target: Path, temporary: Path) -> None:
+def values(module: str, target: Path, temporary: Path) -> None:
+    """The values of a module, as Raft or a durable server would store them."""
     member = start(temporary)
-    member.ask("stored_auctions:write_values", str(target))
-    member.stop()
-
-
-def values(target: Path, temporary: Path) -> None:
-    member = start(temporary)
-    member.ask("stored_shop:write_values", str(target))
+    member.ask(f"{module}:write_values", str(target))
     member.stop()
 
 
 WRITERS = {
+    "bid.json": partial(result_in_postgres, leaders.rows_of_a_bid),
     "cookie": cookie,
     "cron": default_ledger,
     "directories": other_directories,
@@ -353,6 +361,7 @@ WRITERS = {
     "elections.db": sqlite_elections,
     "elections.json": election_records,
     "fence.json": lock_of_fence,
+    "job-lock.json": partial(result_in_postgres, leaders.lock_of_job),
     "keys.db": saved_keys,
     "lead.db": election_of_lead,
     "leases": leases,
@@ -366,11 +375,15 @@ WRITERS = {
     "raft.zip": raft_member,
     "redis.json": redis_keys,
     "renewal": sqlite_renewal,
+    "session.json": session_of_command,
     "store.db": stored_keys,
-    "values": values,
-    "values-attributes": values_with_attributes,
-    "values-commands": command_values,
-    "values-elections": election_values,
+    "ticks.json": partial(result_in_postgres, leaders.rows_of_ticks),
+    "values": partial(values, "stored_shop"),
+    "values-attributes": partial(values, "stored_auctions"),
+    "values-commands": partial(values, "stored_commands"),
+    "values-elections": partial(values, "stored_elections"),
+    "values-fields": partial(values, "stored_fields"),
+    "values-spread": partial(values, "stored_leaders"),
 }
 
 if __name__ == "__main__":
