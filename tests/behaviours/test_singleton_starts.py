@@ -21,6 +21,7 @@ from otpy import (
     global_,
     node,
     process,
+    start_node,
     supervisor,
 )
 from otpy._simulation.cluster import ClusterSimulation
@@ -125,6 +126,15 @@ def test_a_node_without_a_mesh_refuses_a_ticking_global():
         global_.start(alone)
         gen_server.start(GenServer, None, name=Global("stock"))
         with pytest.raises(BadArgument, match="connected to no other program"):
+            gen_server.start(Report, None)
+
+
+def test_a_node_that_ignores_the_clusters_database_refuses_a_ticking_global(monkeypatch, tmp_path):
+    monkeypatch.setenv("OTPY_CLUSTER", "postgresql://127.0.0.1:1/shop")
+    options = {"cookie": "the cookie of this test", "directory": tmp_path}
+    with start_node("apart@127.0.0.1", **options) as apart, apart.attached():
+        gen_server.start(GenServer, None, name=Global("stock"))
+        with pytest.raises(BadArgument, match="was started without the value of OTPY_CLUSTER"):
             gen_server.start(Report, None)
 
 

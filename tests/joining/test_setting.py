@@ -135,6 +135,14 @@ def test_code_wins_over_the_variables(monkeypatch):
     assert (name, options.cluster, options.cluster_name) == ("report", URL, "shop")
 
 
+@pytest.mark.parametrize("host", HOSTS)
+def test_every_host_refuses_a_name_without_a_cluster(monkeypatch, host):
+    monkeypatch.delenv("OTPY_CLUSTER", raising=False)
+    monkeypatch.setenv("OTPY_CLUSTER_NAME", "shop")
+    with pytest.raises(BadArgument, match="has no effect without OTPY_CLUSTER"):
+        HOSTS[host]()
+
+
 def test_no_url_is_read_unasked(monkeypatch):
     monkeypatch.setenv("DATABASE_URL", URL)
     assert HOSTS["otpy run"]()[1].cluster is None

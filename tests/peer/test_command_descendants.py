@@ -76,6 +76,18 @@ def test_a_job_in_its_own_session_gets_the_signal_and_is_awaited(neighbours, jou
     assert all(map(runs, neighbours))
 
 
+def test_sigint_reaches_the_foreground_job_of_a_script(journal):
+    class Interrupted(Command, stop_signal=signal.SIGINT, shutdown=30):
+        pass
+
+    script = ["sh", "-c", 'sh -c "$1" "$0"; true', journal, CLEANS_UP]
+    top = supervisor.start_link([(Interrupted, script)])
+    eventually(journal.pids)
+    journal.allow_end()
+    supervisor.stop(top)
+    assert journal.events() == ["ready", "signal", "clean"]
+
+
 @pytest.mark.every_case
 @pytest.mark.parametrize("end", ["late", "exit", "kill", "frozen parent", "killed parent"])
 def test_such_a_job_has_gone_when_its_command_is_down(neighbours, journal, end):
