@@ -54,7 +54,7 @@ LOG = logger("otpy.gen_server")
 NOBODY = object()  # passed as ``from_`` when a request comes as a cast, and so has no caller
 Expected = type[Exception] | tuple[type[Exception], ...]
 POP_TOP = opmap.get("POP_TOP") if IS_KNOWN_PYTHON else None
-HAS_DEFAULT, IS_NEEDED = "=", "!"  # prefixes of names in ``MethodCall.optional``
+HAS_DEFAULT = "="  # a prefix of names in ``MethodCall.optional``
 NOT_A_REPLY = frozenset((CoroutineType, Ok, GeneratorType, AsyncGeneratorType))
 OK = "returns Ok(...), which is only for init. Return the reply itself, or Reply(reply, new_state)"
 GENERATOR = "returns a generator, whose code would not run in the server. Return a list instead"
@@ -67,8 +67,7 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
     name: str
     arguments: dict[str, Any]
     # The sender's parameters with defaults. A server may lack such a parameter if the argument is
-    # that default, which a further entry "=name" says. For any other argument, "!name" replaces the
-    # name, because a node of 0.9 ignores each unknown argument whose name it finds here.
+    # that default, which a further entry "=name" says.
     optional: list[str]
 
     # ``CallExit`` adds this to its text if an exception has ended the server.
@@ -87,7 +86,8 @@ def unmarked(request: Any) -> Any:
     """Return a request without the marks in ``optional``, on which no derived id may depend."""
     if type(request) is not MethodCall:
         return request
-    names = [x.removeprefix(IS_NEEDED) for x in request.optional if not x.startswith(HAS_DEFAULT)]
+    # A request that otpy 1.0 has sent or saved may have "!name" in place of a name.
+    names = [x.removeprefix("!") for x in request.optional if not x.startswith(HAS_DEFAULT)]
     return msgspec.structs.replace(request, optional=names)
 
 
@@ -236,14 +236,11 @@ class RequestMethod(Generic[S, P, T_co]):
     def _marked(self, arguments: dict[str, Any]) -> list[str]:
         """Return ``MethodCall.optional`` for a request that passes an optional argument."""
         marked = self.optional.copy()
-        for at, (name, default) in enumerate(self.defaults.items()):
-            if name not in arguments:
-                continue
-            value = arguments[name]
-            if type(value) is type(default) and same(value, default):
-                marked.append(HAS_DEFAULT + name)
-            else:
-                marked[at] = IS_NEEDED + name
+        for name, default in self.defaults.items():
+            if name in arguments:
+                value = arguments[name]
+                if type(value) is type(default) and same(value, default):
+                    marked.append(HAS_DEFAULT + name)
         return marked
 
     def _is_kept_by(self, caller: FrameType) -> bool:

@@ -100,8 +100,6 @@ def _learn(mesh: Mesh, met: list[str], deadline: float) -> None:
                 gen_server.call(SERVER, ("sync", name), timeout=left)
             except CallExit:
                 continue  # the node is gone, has no name server, or takes too long
-        unknown = [one.name for one in [*mesh.connected.values()] if one.may_be_too_old]
-        mesh.releases.ask(unknown, max(0.0, deadline - clocks.monotonic()))
 
 
 def start_node(

@@ -2,7 +2,8 @@
 
 A replica passes on what it cannot read, so a value that is not a scalar is encoded. A key is
 ``(bytes,)`` by position, because nodes compare these bytes. A value is ``(bytes,)`` by name.
-A node of otpy 0.9 may put a further encoding in front of that, so ``loaded`` reads the last one.
+An entry outlives its node, and one from before otpy 1.0 may have a further encoding in front of
+that. So ``loaded`` reads the last one.
 """
 
 from typing import Any

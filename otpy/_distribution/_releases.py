@@ -4,25 +4,23 @@ Refusing the connection is not enough, because each side would then elect its ow
 node that came later gives way. A starting node raises ``NodeError``, and a running node stops if
 it finds out only now. A hidden node competes for no names, so it is only refused.
 
-A release whose hello has no version does not follow this rule, so if such a node comes later, the
-running node can only log an error. The hellos of 0.7 to 0.9 are alike, so these nodes connect, and
-are then asked for their version. They stay connected, which keeps the cluster whole.
+A node whose hello has no version does not follow this rule. If it comes later, the running node can
+only refuse it and log an error.
 """
 
 import re
 from typing import TYPE_CHECKING
 
-from otpy import __version__, erpc
+from otpy import __version__
 from otpy._distribution import handshake
 from otpy._runtime.logger import logger
 from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:
-    from otpy._distribution.connection import Connection
     from otpy._distribution.mesh import Mesh
 
 LOG = logger("otpy.mesh")
-OLDEST_RELEASE = "0.9"  # the oldest release that shares a cluster with this one
+OLDEST_RELEASE = "1.0"  # the oldest release that shares a cluster with this one
 
 
 class IncompatibleNodeError(NodeError):
@@ -45,44 +43,28 @@ class Releases:
         self.conflict: str | None = None  # why this node must not run beside one of them
         self._has_started = False
 
-    def _too_old(self, name: str, version: str) -> str:
-        return (
-            f"{name} runs otpy {version}, but {self.mesh.node.name} runs {__version__} and needs "
-            f"{OLDEST_RELEASE} or later. Upgrade one release at a time, or stop all old nodes first"
-        )
-
     def finish_start(self) -> None:
         """Raise ``NodeError`` if the node must not start. A later conflict may stop it."""
         self._has_started = self.conflict is None  # first, because a conflict may come meanwhile
         if self.conflict is not None:
             raise IncompatibleNodeError(self.conflict)
 
-    def ask(self, names: list[str], seconds: float) -> None:
-        answers = erpc.multicall(names, eval, "__import__('otpy').__version__", timeout=seconds)
-        for name, (outcome, version) in zip(names, answers, strict=True):
-            if outcome == "ok" and is_too_old(version):
-                self.conflict = why = self._too_old(name, version)
-                if self._has_started:
-                    LOG.error("while %s runs, no upgraded node can start: %s", name, why)
-
     # On the I/O thread.
-
-    def came_up(self, peer: "Connection") -> None:
-        """Handle a new session. A node that is still starting asks its peers by itself."""
-        if self._has_started and peer.may_be_too_old:
-            self.mesh.node.make("green", self.ask, ([peer.name], self.mesh.tick)).start()
 
     def refuses(self, rid: bytes, hello: handshake.Hello) -> bool:
         """Refuse the hello of a node that is too old, and return whether that was necessary."""
-        version = hello.release or ("0.9" if "exits" in hello.understood else "0.6 or earlier")
-        if not is_too_old(version):
+        if not is_too_old(hello.release):
             return False
         mesh = self.mesh
-        why = self._too_old(hello.name, version)
+        why = (
+            f"{hello.name} runs otpy {hello.release or '0.9 or earlier'}, but {mesh.node.name} "
+            f"runs {__version__} and needs {OLDEST_RELEASE} or later. "
+            "Upgrade one release at a time, or stop all old nodes first"
+        )
         if hello.release:
             mine = handshake.Conflict(why, mesh.node.creation.started, mesh.hidden)
             mesh.wire.answer(rid, handshake.frame(b"C", mine))
-        else:
+        else:  # such a node does not know the frame C, but it logs a refusal
             mesh.wire.answer(rid, b"R" + why.encode())
         self.on_conflict(hello.name, handshake.Conflict(why, hello.started, hello.hidden))
         return True

@@ -80,7 +80,6 @@ class Connection:
         self.traffic = Traffic()
         self.hidden = False  # true if one of the two nodes is hidden, which hides the connection
         self.understood: tuple[str, ...] = ()  # words in its hello: see ``handshake.UNDERSTOOD``
-        self.may_be_too_old = False  # true for a visible node whose hello has no version
         self.waiting: list[tuple[Signal, list[Buffer]]] = []  # signals that wait for a session
         self.waiting_size = 0  # their bytes
         self.callers: list[Callable[[bool], None]] = []  # callbacks that wait for a session
@@ -308,7 +307,6 @@ class Connection:
         self.in_id, self.in_creation = rid, hello.creation
         self.hidden = self.mesh.hidden or hello.hidden
         self.understood = hello.understood
-        self.may_be_too_old = not (hello.release or self.hidden)
         self.mesh.by_rid[rid] = self
         me = self.node.creation
         self.wire.answer(rid, handshake.frame(b"A", handshake.Ack(rid, me.started, me.bits)))
@@ -467,7 +465,6 @@ class Connection:
         link.allow_direct()
         mesh.connected[self.name] = self
         self.node.connections.peer_up(creation, self.hidden, self.inspects)
-        mesh.releases.came_up(self)
         self._notify(True)
         mesh.attempt_ended(self.name)
         mesh.dial_queued()

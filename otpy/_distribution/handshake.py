@@ -40,12 +40,7 @@ from otpy._system.sockets import Ends
 from otpy.terms.pid import Creation
 
 PROTOCOL = 1
-# A node of 0.9 takes a peer that lacks one of these words for an older one, so all must be sent.
-UNDERSTOOD = (
-    *("zones", "values 2", "gaps", "unhandled", "drain", "digests", "$mailbox_limits"),
-    *("browses", "shards", "attributes", "rows", "direct", "exits"),
-    "progress",  # of the consumers of stages
-)
+UNDERSTOOD = ("progress",)  # the stages of otpy 1.0 report their progress only to such a node
 INSPECTS = "looks"  # sent by a hidden node that only inspects others, as ``otpy ls`` does
 SERVES = "serves"  # sent by a node that was started as a service, as by ``otpy run``
 STARTS = "starts"  # sent by a node that is still looking for its peers: ``_joining/meeting.py``
@@ -67,7 +62,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     understood: tuple[str, ...] = ()
     base_name: str = ""
     os_process: str = ""  # see ``_system/exits.py``
-    release: str = ""  # the version of otpy, which 0.9 does not send
+    release: str = ""  # the version of otpy; a hello without one is refused
 
     @property
     def creation(self) -> Creation:

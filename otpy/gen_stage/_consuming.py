@@ -29,7 +29,7 @@ from otpy.gen_stage._items import (
 )
 from otpy.gen_stage._machine import Dispatcher
 from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Progress, Subscribe, Subscription
-from otpy.gen_stage._subscriptions import Upstream, knows_progress, located, subscribe
+from otpy.gen_stage._subscriptions import Upstream, located, subscribe
 from otpy.gen_stage._unreadable import Keeps, ReadAgain, read_message
 from otpy.terms.gaps import gap_in, readable_reason
 from otpy.terms.pid import Ref
@@ -83,8 +83,9 @@ class ConsumingLoop(Loop):
         ]
 
     def _may_report(self, upstream: Upstream) -> bool:
-        producer = upstream.subscription.pid
-        return producer is not None and knows_progress(self.proc.node, producer)
+        """Return whether the producer may still listen. A report must not dial a lost node."""
+        is_down = upstream.end is not None and upstream.end[0] == "down"
+        return upstream.subscription.pid is not None and not is_down
 
     def _last_progress(self, upstream: Upstream) -> Progress:
         intake = upstream.intake

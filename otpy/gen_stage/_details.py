@@ -60,13 +60,11 @@ def _upstream(upstream: Upstream) -> dict[str, Any]:
 def _downstream(loop: ProducingLoop, downstream: Downstream) -> dict[str, Any]:
     assert loop.dispatcher is not None
     subscriber = loop.dispatcher.subscribers.get(downstream.subscription.ref)
-    credit = 0 if subscriber is None else subscriber.credit
-    flight = None if subscriber is None else subscriber.in_flight()
     return {
         "producer": None,
         "consumer": _text(downstream.subscription.pid),
-        "open_demand": credit,
-        "in_flight": max(0, downstream.options.max_demand - credit) if flight is None else flight,
+        "open_demand": 0 if subscriber is None else subscriber.credit,
+        "in_flight": 0 if subscriber is None else subscriber.in_flight(),
         "buffered": loop.dispatcher.buffered_for(downstream.subscription.ref),
         "partition": None if subscriber is None else loop.dispatcher.place_text(subscriber),
     }

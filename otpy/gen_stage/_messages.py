@@ -75,7 +75,7 @@ class Ask(msgspec.Struct, Notice, frozen=True, gc=False):
 
 
 class Progress(msgspec.Struct, Notice, frozen=True):
-    """The consumer has handled so many more events. Stages of otpy 0.9 do not know this message.
+    """The consumer has handled so many more events.
 
     ``running`` has the positions of the events that children of the consumer still handle, and
     ``crashed`` those whose children have crashed since the last report. ``last`` comes from a

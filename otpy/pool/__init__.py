@@ -77,9 +77,13 @@ def child_spec(
     The arguments are those of ``start_link``. Raises ``BadArgument``.
     """
     checked = _options(module, arg, size, max_waiting, max_requests, timeout)
-    options = {"name": name, "size": size, "max_requests": max_requests, "timeout": checked.timeout}
-    if max_waiting is not None:  # a node of 0.9 refuses None
-        options["max_waiting"] = max_waiting
+    options = {
+        "name": name,
+        "size": size,
+        "max_waiting": max_waiting,
+        "max_requests": max_requests,
+        "timeout": checked.timeout,
+    }
     id_ = name_of(module, arg, name) or module
     return ChildSpec(
         id_, (_start_child, (module, arg, options)), type="supervisor", modules=(Pool,)

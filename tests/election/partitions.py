@@ -1,4 +1,4 @@
-"""Workers of partitions, and a witness of their terms. Release 0.9 can run them too.
+"""Workers of partitions, and a witness of their terms. The latest release can run them too.
 
 A worker's argument is a ``Partition``, whose ``report`` passes each ``Note`` on to the witness.
 """

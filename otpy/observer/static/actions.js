@@ -11,8 +11,7 @@ const STOPS = [["Stop", "stop", "It stops gracefully."], ["Kill", "kill", "It en
 export function stopButtons(one) {
   const label = `${one.name ?? one.class ?? "process"} ${shortPid(one.pid)}`;
   return h("p", { class: "acts" }, STOPS.map(([text, how, consequence]) => {
-    // A node of otpy 0.9 does not report `ends_tree`.
-    const endsTree = one.ends_tree?.[how] ?? (one.supervisor == null && one.trap_exit);
+    const endsTree = one.ends_tree[how];
     const warning = endsTree && [h("b", {}, `This can end the node ${shortNode(one.node)}.`), " It takes down the top of a supervision tree, which no supervisor starts again. A node exits when its tree has ended."];
     const sequel = endsTree ? "" : one.supervisor ? " Its supervisor may start it again." : " It has no supervisor.";
     const order = { of: one.pid, incarnation: one.incarnation, how };

@@ -1,6 +1,5 @@
-"""``Cron`` without a "ledger" on hosts that have ``OTPY_CLUSTER``, also in a deploy from 0.9."""
+"""``Cron`` without a "ledger" on hosts that have ``OTPY_CLUSTER``."""
 
-import json
 import time
 from contextlib import ExitStack, closing
 from datetime import datetime
@@ -17,7 +16,7 @@ from tests.helpers.releases import LATEST, home_of
 
 WAIT = 90.0
 APP = """
-import json, os
+import os
 import otpy
 
 def report(slot):
@@ -27,16 +26,10 @@ def report(slot):
 def remind(): pass
 
 crontab = [("* * * * * *", report, {"catch_up": "all", "overlap": "allow", "max_runs": 100})]
-options = {"crontab": [*crontab, ("0 0 29 2 *", remind)], **json.loads(os.environ["OPTIONS"])}
-if os.environ["JOBS"]:
-    options["jobs"] = [remind]
+options = {"crontab": [*crontab, ("0 0 29 2 *", remind)]}
 children = [(otpy.Cron, options)]
 """
-ADD = """
-import app, otpy
-otpy.cron.add("order-7", app.remind, "0 0 29 2 *", ledger=app.options)
-otpy.cron.pause("app:remind", ledger=app.options)
-"""
+PAUSE = "import app, otpy; otpy.cron.pause('app:remind', ledger=app.options)"
 
 
 class Hosts:
@@ -47,14 +40,14 @@ class Hosts:
         self.file = folder / "runs"
         self.file.touch()
 
-    def place(self, who, version, jobs="", options="{}"):
+    def place(self, who, version, **variables):
         home = self.folder / who[0]
         home.mkdir(mode=0o700, exist_ok=True)
         (home / "app.py").write_text(APP)
-        own = {"RUNS": self.file, "WHO": who, "JOBS": jobs, "OPTIONS": options}
+        own = {"RUNS": self.file, "WHO": who}
         cluster = {"OTPY_CLUSTER": self.url, "OTPY_HOST": "127.0.0.1", "OTPY_COOKIE": "c" * 32}
         path = home_of(version, self.releases)
-        return {"cwd": home, "env": own_home(home, PYTHONPATH=path, **own, **cluster)}
+        return {"cwd": home, "env": own_home(home, PYTHONPATH=path, **own | cluster | variables)}
 
     def start(self, who, version="current", **options):
         """Start a worker on the host ``who[0]``."""
@@ -117,25 +110,22 @@ def test_two_hosts_run_each_slot_once(hosts, slots):
 
 
 @pytest.mark.timeout(300)
-def test_a_rolling_deploy_from_the_latest_release_and_its_rollback(hosts):
-    old = hosts.start("a-old", LATEST, jobs="yes")
+def test_a_host_of_the_latest_release_joins_a_cluster_and_is_rolled_back(hosts):
+    old = hosts.start("a-old", LATEST, OTPY_CLUSTER=None)
     hosts.let_run(1)
-    programs.run([PYTHON, "-c", ADD], **hosts.place("a", LATEST, jobs="yes"))
-    new = {who: hosts.start(who, jobs="yes") for who in ("a1", "a2")}
+    programs.run([PYTHON, "-c", PAUSE], **hosts.place("a", LATEST, OTPY_CLUSTER=None))
+    new = {who: hosts.start(who) for who in ("a1", "a2")}
     eventually(lambda: all("cron keeps its ledger in" in hosts.log(who) for who in new), WAIT)
     hosts.let_run(2)
     stop(old)
     hosts.await_nodes(2)
-    new["b"] = hosts.start("b", jobs="yes")
+    new["b"] = hosts.start("b")
     hosts.await_nodes(3)
     hosts.let_run(2)
-    assert [one.name for one in cron.find(ledger=hosts.url)] == ["order-7"]
     assert cron.get("app:remind", ledger=hosts.url).paused
     assert not any("ERROR" in hosts.log(who) for who in new)
 
-    assert hosts.start("a-unprepared", LATEST).wait(WAIT) != 0
-    assert "a later version of otpy made this ledger" in hosts.log("a-unprepared")
-    old = hosts.start("a-back", LATEST, jobs="yes", options=json.dumps({"ledger": hosts.url}))
+    old = hosts.start("a-back", LATEST)
     hosts.await_nodes(4)
     stop(*new.values())
     hosts.let_run(2)
@@ -143,19 +133,3 @@ def test_a_rolling_deploy_from_the_latest_release_and_its_rollback(hosts):
     check_each_slot_once(hosts.runs())
     history = cron.runs("app:report", 1000, ledger=hosts.url)
     assert sorted(row.at.timestamp() for row in history if row.state == "done") == hosts.runs()
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("hosts", ["postgres"], indirect=True)
-def test_two_hosts_of_the_latest_release_stop_doubling(hosts):
-    old = {host: hosts.start(f"{host}-old", LATEST) for host in "ab"}
-    eventually(lambda: len(hosts.runs()) > len({*hosts.runs()}), WAIT)
-    new = []
-    for host in "ab":
-        stop(old[host])
-        last_of_old = max(hosts.runs())
-        new.append(hosts.start(host))
-        hosts.await_nodes(len(new))
-    hosts.let_run(4)
-    stop(*new)
-    check_each_slot_once([at for at in hosts.runs() if at >= last_of_old + 1])

@@ -116,19 +116,16 @@ def test_the_work_returns_from_a_broken_node_in_another_schema(make_hosts, datab
 
 
 @each_database
-def test_a_node_of_0_9_takes_part(make_hosts, database, tmp_path_factory):
-    old = releases.home_of(releases.RELEASES["0.9"], tmp_path_factory)
-    hosts = make_hosts(4, url=database.url, ttl=SHORT_TTL)
-    hosts.start("a", spread=True)
-    hosts.become_even()
+def test_the_elections_spread_in_a_deploy_and_a_rollback(make_hosts, database, tmp_path_factory):
+    old = releases.home_of(releases.LATEST, tmp_path_factory)
+    hosts = make_hosts(4, url=database.url, spread=True, ttl=WAIT)
     hosts.start("o", release=old)
-    hosts.start("b", spread=True)
-    until(lambda: hosts.witness.shares()["o"] or hosts.witness.is_even("ab", 4), WAIT)
-    hosts.kill("a")
-    hosts.stop("b")
     hosts.become_even()
-    hosts.start("ab", spread=True)
+    hosts.start("a")  # the released node makes way for the bids of this one
+    hosts.become_even()
     hosts.stop("o")
+    hosts.become_even()
+    hosts.start("p", release=old)  # and the other way round
     hosts.become_even()
 
 

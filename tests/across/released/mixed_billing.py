@@ -18,7 +18,7 @@ TABLE = "CREATE TABLE IF NOT EXISTS bills (number int, token bigint, life text)"
 
 def connect(url: str) -> Any:
     if url.startswith("sqlite"):
-        return closing(sqlite3.connect(url.removeprefix("sqlite:///"), TIMEOUT))
+        return closing(sqlite3.connect(url.removeprefix("sqlite:///"), timeout=TIMEOUT))
     import psycopg
 
     return psycopg.connect(url)

@@ -46,7 +46,8 @@ class Shelf(GenServer, green=True):
 
 
 def execute(folder: str, statement: str) -> list[Any]:
-    with closing(sqlite3.connect(f"{folder}/orders.db", TIMEOUT, isolation_level=None)) as database:
+    file = f"{folder}/orders.db"
+    with closing(sqlite3.connect(file, timeout=TIMEOUT, isolation_level=None)) as database:
         return database.execute(statement).fetchall()
 
 

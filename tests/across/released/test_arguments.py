@@ -20,20 +20,13 @@ def sell(caller, name, server, **arguments):
     return caller.ask("mixed_arguments:sell", name, server.name, arguments)
 
 
-def test_a_released_server_refuses_an_unknown_argument_unless_that_is_the_default(pair):
-    old, new = pair
-    assert REFUSED in sell(new, "before", old, dry_run=True)
-    assert sell(new, "before", old, dry_run=False, note="by mail") == 1
-    assert sell(new, "before", old) == 2
-    assert sell(new, "after", old, dry_run=True) == "dry"
-
-
-def test_a_released_caller_does_not_say_its_default_so_any_unknown_argument_is_refused(pair):
-    old, new = pair
-    for value in (True, False):
-        assert REFUSED in sell(old, "before", new, dry_run=value)
-    assert sell(old, "before", new, note="by mail") == 1
-    assert sell(old, "after", new, dry_run=True) == "dry"
+@pytest.mark.parametrize("order", [1, -1], ids=["a released server", "a released caller"])
+def test_a_server_refuses_an_unknown_argument_unless_that_is_the_default(pair, order):
+    server, caller = pair[::order]
+    assert REFUSED in sell(caller, "before", server, dry_run=True)
+    assert sell(caller, "before", server, dry_run=False, note="by mail") == 1
+    assert sell(caller, "before", server) == 2
+    assert sell(caller, "after", server, dry_run=True) == "dry"
 
 
 def test_the_ids_of_saved_requests_with_optional_arguments_stay_the_same(pair):

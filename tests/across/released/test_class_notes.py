@@ -19,7 +19,7 @@ print(*(one.key for one in horde.stored_states("shop", cls)))
 
 
 @only("sqlite", "postgres", "mariadb")
-def test_the_latest_release_ignores_notes_and_follows_the_advice(db, tmp_path, tmp_path_factory):
+def test_both_versions_accept_the_classes_of_the_other(db, tmp_path, tmp_path_factory):
     def add(version, name, item, line=""):
         """Run a program that has only the class ``name``, and return its server's items."""
         module = name.lower()

@@ -105,27 +105,23 @@ def check_refusal(program, code=1):
 
 
 @pytest.mark.parametrize(
-    ("version", "shown"),
+    "version",
     [
-        pytest.param("0.8", "0.8.0", marks=pytest.mark.every_case),
-        pytest.param("0.6", "0.6 or earlier", marks=pytest.mark.every_case),
-        pytest.param("0.7", "0.7.0", marks=pytest.mark.full_run),
-        pytest.param("0.3", "0.6 or earlier", marks=pytest.mark.full_run),
-        pytest.param("0.1", "0.6 or earlier", marks=pytest.mark.full_run),
+        pytest.param("0.9", marks=pytest.mark.every_case),
+        *(pytest.param(one, marks=pytest.mark.full_run) for one in ("0.8", "0.6", "0.3", "0.1")),
     ],
 )
-def test_a_node_does_not_start_and_says_how_to_upgrade(programs, version, shown):
+def test_a_node_does_not_start_and_says_how_to_upgrade(programs, version):
     old = programs.node(version, "old").prints("leads")
     said = check_refusal(programs.node("current", "new"))
-    assert f"NodeError: old@127.0.0.1 runs otpy {shown}, but new@127.0.0.1 runs" in said
+    assert "NodeError: old@127.0.0.1 runs otpy 0.9 or earlier, but new@127.0.0.1 runs" in said
     assert old.process.poll() is None
 
 
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
-@pytest.mark.parametrize("version", ["0.6", "0.8"])
 @pytest.mark.every_case
-def test_a_service_does_not_start_in_a_cluster_that_meets_in_a_database(in_database, version):
-    old = in_database.service(version).prints("leads")
+def test_a_service_does_not_start_in_a_cluster_that_meets_in_a_database(in_database):
+    old = in_database.service("0.9").prints("leads")
     said = check_refusal(in_database.service("current"), code=3)
     assert "the start goes on" not in said
     old.process.terminate()
@@ -134,19 +130,28 @@ def test_a_service_does_not_start_in_a_cluster_that_meets_in_a_database(in_datab
 
 
 @pytest.mark.parametrize("kind", ["postgres"])
+def test_nor_does_it_start_beside_an_old_service_without_a_cookie(in_database):
+    cookie = in_database.variables.pop("OTPY_COOKIE")
+    in_database.service("0.9").prints("leads")
+    in_database.variables["OTPY_COOKIE"] = cookie
+    said = in_database.service("current").ends(code=3)
+    assert "it has no cookie; stop all nodes" in said
+    assert "leads" not in said
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
 def test_a_web_worker_does_not_start_either(in_database):
     pytest.importorskip("uvicorn")
-    in_database.service("0.6").prints("leads")
+    in_database.service("0.9").prints("leads")
     uvicorn = ("-m", "uvicorn", "--app-dir", ".", "--port", "0", "--lifespan", "on", "web:app")
     check_refusal(in_database.start("current", *uvicorn), code=3)
 
 
 @pytest.mark.linux
-@pytest.mark.parametrize("version", ["0.6", "0.8"])
 @pytest.mark.every_case
-def test_a_wsgi_worker_starts_its_children_only_once_the_old_node_is_gone(programs, version):
+def test_a_wsgi_worker_starts_its_children_only_once_the_old_node_is_gone(programs):
     pytest.importorskip("gunicorn")
-    old = programs.service(version).prints("leads")
+    old = programs.service("0.9").prints("leads")
     web = programs.start("current", "-m", "gunicorn", "-b", "127.0.0.1:0", "wsgi_web:app")
     web.prints("runs no children", ADVICE)
     assert "leads" not in web.text
@@ -159,7 +164,7 @@ def test_a_wsgi_worker_starts_its_children_only_once_the_old_node_is_gone(progra
 
 @pytest.mark.linux
 def test_a_node_stops_if_the_old_one_did_not_answer_during_its_start(programs):
-    old = programs.node("0.6", "old").prints("leads")
+    old = programs.node("0.9", "old").prints("leads")
     stop(old.process.pid)
     new = programs.service("current").prints("leads")
     old.process.send_signal(signal.SIGCONT)
@@ -171,24 +176,18 @@ def test_a_node_stops_if_the_old_one_did_not_answer_during_its_start(programs):
 
 def test_an_old_node_that_comes_later_stops_nobody_and_both_logs_say_why(programs):
     new = programs.node("current", "new").prints("leads")
-    programs.node("0.6", "old").prints(ADVICE)
+    programs.node("0.9", "old").prints(ADVICE)
     new.prints("ERROR while old@127.0.0.1 runs, it may repeat this cluster's jobs")
     assert new.process.poll() is None
 
 
-def test_a_node_of_08_that_comes_later_joins_rather_than_elect_its_own_leader(programs):
-    new = programs.node("current", "new").prints("leads")
-    programs.node("0.8", "old").prints("follows")
-    new.prints("ERROR while old@127.0.0.1 runs, no upgraded node can start", ADVICE)
-
-
 def test_a_hidden_old_node_keeps_nobody_from_starting(programs):
-    programs.node("0.6", "old", hidden=True).prints("leads")
+    programs.node("0.9", "old", hidden=True).prints("leads")
     programs.node("current", "new").prints("leads")
 
 
 def test_a_command_says_why_it_cannot_connect(programs):
-    programs.node("0.6", "old").prints("leads")
+    programs.node("0.9", "old").prints("leads")
     assert ADVICE in programs.start("current", "-m", "otpy", "ls").ends(code=3)
 
 
@@ -211,7 +210,7 @@ def test_the_oldest_release_that_a_node_accepts_is_the_latest_one_before_its_own
 
 @pytest.mark.parametrize(
     ("version", "is_refused"),
-    [("0.8.5", True), ("0.9.0", False), ("0.10.0", False), ("1.0.0.dev0", False), ("what?", True)],
+    [("0.10.5", True), ("1.0.0", False), ("1.10.0.dev0", False), ("", True), ("what?", True)],
 )
 def test_versions_are_compared_by_their_numbers(version, is_refused):
     assert is_too_old(version) == is_refused

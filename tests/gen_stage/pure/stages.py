@@ -177,7 +177,7 @@ class History:
             assert total == len(self.handled), "an event twice"
         if self.confirms:
             machine = self.machine
-            flights = [one.in_flight() or 0 for one in machine.subscribers.values()]
+            flights = [one.in_flight() for one in machine.subscribers.values()]
             left = machine.buffered() + sum(flights)
             assert self.next - len(self.handled) <= left, "lost events"
 
