@@ -21,7 +21,7 @@ also polls for terms that have ended.
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from otpy._stores.address import Url, plain_url, url_key
 from otpy._stores.creation import ensure_table
@@ -122,7 +122,7 @@ class MySQL(ServerElection, WithLock):
     """
 
     _otpy_names_server = True
-    _otpy_needs_thread = False
+    _otpy_needs_thread: ClassVar[bool | None] = False
 
     url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL

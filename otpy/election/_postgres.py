@@ -25,7 +25,7 @@ requests for many elections in one statement (``_shared``).
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, LiteralString
+from typing import TYPE_CHECKING, Any, ClassVar, Final, LiteralString
 
 from otpy._stores.address import Url, plain_url, url_key
 from otpy._stores.api_roles import close_tables, owners_script
@@ -229,7 +229,7 @@ class Postgres(StoreElection, WithLock):
     """
 
     _otpy_names_server = True
-    _otpy_needs_thread = False
+    _otpy_needs_thread: ClassVar[bool | None] = False
 
     url: Url = field(default="", repr=False)  # it may have a password
     ttl: float = TTL

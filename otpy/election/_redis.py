@@ -169,7 +169,8 @@ class RedisStore(SharedStore["Primary"]):
     def renew(self, session: int, timeout: float) -> float | Lost:
         self.seen = max(self.seen, session)
         until = clocks.monotonic() + timeout
-        return self.client.ask_together(*self._renewal(session), until, is_renewal=True)
+        batch, _, call = self._renewal(session)
+        return self.client.ask_together(batch, self._renew_all, call, until, is_renewal=True)
 
     def _renewal(self, token: int) -> tuple[Hashable, Run, Any]:
         call = Call(self.name, "renew", self.candidate, token)

@@ -63,7 +63,7 @@ def ensure_starter(node: Node) -> None:
 
 
 def prepare(election: StoreElection, candidate: str, number: int) -> None:
-    """Have the current process sent ``Prepared``, or the failure of the request ``number``."""
+    """Begin a job that answers the elector with ``Prepared``, or fails its request ``number``."""
     me = current()
     node, now = me.node, me.node.clock.boottime
 

@@ -138,7 +138,8 @@ class TableStore[L: Link](SharedStore[L], RowStore):
 
     def _renew(self, token: int, until: float) -> float | None:
         """Return the time before the renewal, or None if the row is locked or lost."""
-        return self.client.ask_together(*self._renewal(token), until, is_renewal=True)
+        sent: float | None = self.client.ask_together(*self._renewal(token), until, is_renewal=True)
+        return sent
 
 
 def warn_of_risks(risks: Sequence[str], server: str) -> None:
