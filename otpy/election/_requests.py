@@ -68,10 +68,12 @@ def prepare(election: StoreElection, candidate: str, number: int) -> None:
     node, now = me.node, me.node.clock.boottime
 
     def create() -> Prepared:
-        chosen = in_tests(election)._resolved()
-        if chosen._otpy_needs_thread:
+        chosen = in_tests(election)
+        resolved = chosen._resolved()
+        if resolved._otpy_needs_thread:
             return Prepared(chosen)
-        return Prepared(chosen, chosen.store(candidate, now), chosen.watch(candidate, now))
+        # ``election.once`` replaces the watch of its own election, not that of the resolved one.
+        return Prepared(chosen, resolved.store(candidate, now), chosen.watch(candidate, now))
 
     def report(result: Callable[[], Prepared]) -> None:
         try:

@@ -7,6 +7,8 @@ import pytest
 
 from otpy import Postgres, StartError, election, process, supervisor
 from otpy.election import _lock
+from otpy.election._shared.pool import Pool
+from otpy.election._shared.service import Services
 from otpy.testing import eventually
 from tests.election.migrating import Migration, cause
 from tests.election.migrating import migrations as migrations
@@ -211,3 +213,15 @@ def test_a_role_needs_no_more_connections_than_without_the_lock(nodes, migration
     migrations[0].start(nodes[0], Postgres("migration", server.url("tight", "tight")))
     eventually(lambda: migrations[0].runs)
     assert server.sql("SELECT 1", user="tight", database="tight")  # the migration's own connection
+
+
+@only_postgres
+@pytest.mark.parametrize("make", [Postgres, election.in_database])
+def test_no_connection_listens_beside_the_lock(node, server, make):
+    services = []
+
+    def migrate():
+        services.extend(map(type, node.own(Services).running.values()))
+
+    supervisor.stop(supervisor.start_link([election.once(make("job", server.url()), migrate)]))
+    assert services == [Pool]
