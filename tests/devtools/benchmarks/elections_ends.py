@@ -86,7 +86,7 @@ class Node:
             for n in range(count)
         ]
         self.stack.enter_context(self.node.attached())
-        supervisor.start_link(children)
+        self.stack.callback(supervisor.stop, supervisor.start_link(children))
         for _ in children:
             Idle.starts.get(timeout=TIMEOUT)
         return True
