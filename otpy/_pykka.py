@@ -376,7 +376,12 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
         return True
 
     def handle_continue(self, arg: Any, actor: pykka.ThreadingActor) -> Any:
-        self.record.set_up()
+        loop: Any = current().server
+        loop.is_in_init = True  # so that a thread of ``on_start`` belongs to the term for good
+        try:
+            self.record.set_up()
+        finally:
+            loop.is_in_init = False
         return self.record.ended()
 
     def handle_call(self, request: Any, from_: From, actor: pykka.ThreadingActor) -> Any:

@@ -12,6 +12,7 @@ from multiprocessing.pool import ThreadPool
 import pytest
 from sqlalchemy import NullPool, create_engine
 
+import otpy
 from otpy import Ok, Supervisor, Task, election, gen_server, process, supervisor, task
 from otpy._runtime._current import current
 from otpy._runtime._ending.origins import context_for_helper, current_terms
@@ -271,6 +272,28 @@ def test_a_thread_of_an_elected_childs_init_keeps_that_term(shop, scheduler, pla
     election.resign(first)
     inside(eventually(lambda: (pid := process.whereis("billing")) != first and pid), int)
     assert scheduler.run(attempt, engine) == ("written" if place == "request" else "refused")
+    supervisor.stop(tree)
+
+
+def test_a_thread_of_an_elected_actors_on_start_keeps_that_term(shop, scheduler):
+    pykka = pytest.importorskip("pykka")
+
+    class Billing(pykka.ThreadingActor):
+        def on_start(self):
+            scheduler.start()
+
+        def on_receive(self, message):
+            return None
+
+    actor = otpy.pykka_child(Billing, name="billing")
+    child = supervisor.child_spec(actor, election=shop.election())
+    engine, tree = shop.engine(), supervisor.start_link([child])
+    first = eventually(lambda: process.whereis("billing"))
+    gen_server.call(first, "started")
+    assert scheduler.run(attempt, engine) == "written"
+    election.resign(first)
+    eventually(lambda: process.whereis("billing") not in (None, first))
+    assert scheduler.run(attempt, engine) == "refused"
     supervisor.stop(tree)
 
 
