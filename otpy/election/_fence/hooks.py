@@ -116,10 +116,9 @@ def _submit(submit: Any, pool: Any, job: Any, /, *args: Any, **named: Any) -> An
     if is_instance(pool, "concurrent.futures.interpreter.InterpreterPoolExecutor"):
         return submit(pool, job, *args, **named)  # otpy cannot be imported in a subinterpreter
     terms = origins.current_terms()
-    if not (isinstance(pool, ThreadPoolExecutor) or is_instance(pool, f"{POOLS}.ThreadPool")):
-        job = _for_os_process(job)  # isolated code has no terms here, but its parent has
-    elif _has_fence(terms):
-        job = partial(_run, terms, job)
+    has_threads = isinstance(pool, ThreadPoolExecutor) or is_instance(pool, f"{POOLS}.ThreadPool")
+    # Isolated code has no terms here, but its parent has.
+    job = partial(_run, terms, job) if has_threads and _has_fence(terms) else _for_os_process(job)
     if not _has_fence(terms):
         return submit(pool, job, *args, **named)
     # A thread that the pool starts now does not belong to the caller.
