@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 from otpy._runtime._ending.deadline import ALL, RECORDING, WORK, StopTime
 from otpy._runtime._ending.origins import outwards
+from otpy._runtime._ending.term import REACTION_TIME, Term
 from otpy._runtime._watch import interrupt
 from otpy._runtime._watch.finally_blocks import finally_lines
 from otpy._runtime._watch.interrupt import SPARED, PendingExit, PendingExits, frames_of
@@ -41,7 +42,6 @@ from otpy.terms.plain import reason_text
 from otpy.terms.reasons import SHUTDOWN
 
 if TYPE_CHECKING:
-    from otpy._runtime._ending.term import Term
     from otpy._runtime.node import Node
 
 LOG = logger("otpy.process")
@@ -108,7 +108,7 @@ def _cleans_up(frame: FrameType) -> bool:
 class Watched:
     """The checks of one thread, which end with it. They run on the kernel's thread."""
 
-    def __init__(self, proc: ThreadProcess, terms: "list[Term]", pending: ThreadExit) -> None:
+    def __init__(self, proc: ThreadProcess, terms: list[Term], pending: ThreadExit) -> None:
         self.proc = proc
         self.node = proc.node
         self.name = ""  # set with the exit, because a process forgets its code when it ends
@@ -230,6 +230,13 @@ def _may_stop_early(proc: ThreadProcess) -> bool:
     return proc.term is not None and proc.term.may_be_listener(proc)
 
 
+def _end_isolated(proc: Process, terms: list[Term], callback: int) -> None:
+    """End the OS process of a server that stays in a callback although its term is lost."""
+    stays = proc.is_busy and proc.handled == callback and not behaviour_of(proc).is_terminating
+    if stays and proc.os_process and any(one.is_lost() and one.has_rival() for one in terms):
+        proc.os_process.leave()
+
+
 class Interruptions:
     """The watched threads of one node. Any thread may call the methods that begin with "watch"."""
 
@@ -244,15 +251,17 @@ class Interruptions:
         if terms and not behaviour_of(proc).is_internal:
             self._watch(proc, terms, SHUTDOWN, partial(self._limit, stopper, seconds))
 
-    def watch_dead(self, proc: Process, terms: "list[Term]") -> None:
+    def watch_dead(self, proc: Process, terms: list[Term]) -> None:
         self._watch(proc, terms, proc.reason, self._limit_of_dead)
 
-    def watch_holder(self, term: "Term", reason: Any) -> None:
+    def watch_holder(self, term: Term, reason: Any) -> None:
         """Watch the present callback of a holder that has lost its name."""
         self._watch(term.holder, [term], reason, None)
 
-    def _watch(self, proc: Process, terms: "list[Term]", reason: Any, limit: SetLimits) -> None:
+    def _watch(self, proc: Process, terms: list[Term], reason: Any, limit: SetLimits) -> None:
         node = self._node
+        if proc.os_process and proc.server is not None and proc.is_busy:
+            node.timers.call_later(REACTION_TIME, partial(_end_isolated, proc, terms, proc.handled))
         if node.watchdog is None or not isinstance(proc, ThreadProcess) or proc.os_process:
             return
         is_own = proc.has_body and not (proc.pooled and proc.alive)

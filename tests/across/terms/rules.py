@@ -73,6 +73,7 @@ def last_steps(cell, step, endings):
     """Return how many steps a loop may take after the end of its lease."""
     lives_on = cell.family != "elected" and (cell.traps or "lost_name" in endings)
     limits = lives_on + (cell.doing == "trapping_task") if step.role == "task" else 0
+    limits += endings[0] in ("resignation", "crash")  # it had begun to end in order
     return LAST_STEPS + limits * GRACE_STEPS
 
 

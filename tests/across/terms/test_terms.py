@@ -107,6 +107,7 @@ def test_the_most_delicate_cells_hold_in_postgres(postgres):
         "server-[tga]*-backlog-freeze-other",
         "global_server-thread-[ih][da]*-freeze-other",
         "global_server-isolated-job-freeze-other",
+        "server-isolated-hanging-lost_key-same",
     )
     check(cells, postgres, at_once=2)
 
