@@ -82,7 +82,7 @@ class Worker:
         if self.lease is not None:
             # ``valid`` also ends when a task is asked to stop, but isolated code has nothing else.
             is_valid = self.lease.valid() if self.mode == "isolated" else self.lease._lasts()
-        elif kind == "callback" and role == "beat":
+        elif (kind, role, self.cell.ending) == ("callback", "beat", "lost_name"):
             holder = global_.whereis_name(name_of(self.number))
             is_valid = holder is not None and holder.node[0] == self.node
         pid = pid_to_stored(self_pid()) if kind in ("begin", "start") else self.pid
