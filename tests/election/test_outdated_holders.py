@@ -10,6 +10,7 @@ from otpy import (
     StoreError,
     Supervisor,
     gen_server,
+    global_,
     node,
     process,
     supervisor,
@@ -142,6 +143,18 @@ def test_a_holder_that_has_never_seen_its_rival_restarts_if_that_has_left(shop, 
     shop.cut_off = set()
     shop.check_billing()
     assert shop.inits() == inits
+
+
+def test_a_holder_restarts_if_its_predecessor_has_finished_a_tick_without_the_name(shop):
+    shop.start(A)
+    shop.start(B)
+    shop.tick_time = 0.5
+    shop.sim.wait(lambda: not shop.tick_time)
+    shop.sim.call(A, global_.unregister_name, "billing")
+    shop.sim.wait(lambda: shop.inits() == [A, B])
+    shop.invoices.append(len(shop.invoices) + 1)  # the end of that tick, still under its lease
+    shop.stop(A)
+    shop.check_billing()
 
 
 def test_it_handles_its_casts_and_terminates_before_it_restarts(shop, caplog):

@@ -63,7 +63,7 @@ class Standby:
         self.polls = False  # True if the process must poll, because the service has no monitors
         self.watch: Ref | None = None  # the monitor of the name's holder, while the process polls
         self.has_predecessor = False  # True once another process is known to have held the name
-        self.may_have_rival = False  # True if that process has only lost its connection
+        self.may_have_rival = False  # True if that process has only lost its connection or name
         self.leases_ticks = False  # True if ticks under the name need the cluster's database
         self.refusal: str | None = None  # why the process must not start
         self._last: Pid | None = None
@@ -295,7 +295,7 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
     # A standby also waits for the first lease of a name, so waiting does not prove that the name
     # has had a holder.
     standby.has_predecessor |= not is_word(why, NOPROC)
-    standby.may_have_rival = is_word(why, NOCONNECTION)
+    standby.may_have_rival = is_word(why, NOCONNECTION) or is_word(why, "unregistered")
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
         return _register_async(loop, standby, standby.register, _tried)

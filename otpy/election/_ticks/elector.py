@@ -87,6 +87,8 @@ class TickElector(Elector):
         holder = name_term.holder
         node = holder.node
         peers = [*node.connections.peers.values()]
+        if name_term.may_have_rival:
+            peers.clear()  # one of them may still have the lease
         self.rivals = Rivals(holder.pid, node.clock.boottime(), peers, name_term.may_have_rival)
         super().__init__(holder.pid, Options(election_of(node, name_term.name, self.rivals)), None)
         self.until = -FOREVER  # when the latest term expires, or would have expired

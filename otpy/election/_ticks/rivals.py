@@ -12,8 +12,8 @@ the row before each attempt to take it, also if the row has expired:
 | has vanished, and was of a node that was connected at ``init`` | no, that was the hand-over |
 | has vanished, and was of any other node | yes, because that node was alive |
 
-A holder that has taken the name from a node that lost its connection expects that node's row, even
-if it has never read it. A node that has died leaves its row behind.
+A holder whose predecessor has only lost its connection or its name expects that process's row, even
+if it has never read it, and assumes no hand-over. A node that has died leaves its row behind.
 """
 
 from collections.abc import Container
