@@ -81,11 +81,6 @@ def steps_of_page():
     return {found[1] if (found := re.search("<!--(.+?)-->", one)) else one: one for one in texts}
 
 
-def code_of(id):
-    """The block of code in a step."""
-    return dedent(re.search(r"```\w+\n(.+?) *```", steps_of_page()[id], re.DOTALL)[1])
-
-
 class Release:
     """Runs programs on one version of otpy, in a folder that is also their home.
 
