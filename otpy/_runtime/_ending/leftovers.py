@@ -9,9 +9,10 @@ Nothing is cancelled, because a leftover may be harmless, as the worker of a con
 
 A term keeps no list of its ended processes. Each task and timer has a copy of its starter's
 context, and that context leads to the process and its terms. A thread has such a copy only where
-threads inherit contexts, as on a free-threaded build. Without it, any code of the program may have
-started the thread, and the warning says so. The usual case is the ``init`` of a sibling, so a
-thread that has begun while a supervisor was starting another child is only logged as information.
+threads inherit contexts, as on a free-threaded build, but a fenced one has its loan. Otherwise any
+code of the program may have started the thread, and the warning says so. The usual case is the
+``init`` of a sibling, so a thread that has begun while a supervisor was starting another child is
+only logged as information.
 """
 
 import threading
@@ -21,7 +22,7 @@ from contextvars import Context
 from typing import TYPE_CHECKING
 
 from otpy._runtime._current import TASK_PROCESS, context_of
-from otpy._runtime._ending.origins import ORIGIN, Origin, outwards, terms_of
+from otpy._runtime._ending.origins import LOAN, ORIGIN, Origin, outwards, terms_of
 from otpy._runtime._ending.phases import runs_code
 from otpy._runtime._mistakes import warn_once
 from otpy._runtime.logger import logger
@@ -128,7 +129,11 @@ class Leftovers:
         beside: list[str] = []
         for thread in [one for one in self._threads if one.is_alive()]:
             name = f"the thread {thread.name!r}"
-            if (origin := _origin_in(context_of(thread))) is None:
+            context = context_of(thread)
+            if (loan := context.get(LOAN)) is not None and (terms := loan()):
+                if any(term.holder is self._term.holder for term in terms):
+                    own.append(name)
+            elif (origin := _origin_in(context)) is None:
                 (beside if thread in self._beside else unknown).append(name)
             elif self._is_of_term(origin):
                 own.append(name)

@@ -15,6 +15,7 @@ from sqlalchemy import NullPool, create_engine
 import otpy
 from otpy import Ok, Supervisor, Task, election, gen_server, process, supervisor, task
 from otpy._runtime._current import current
+from otpy._runtime._ending.leftovers import Leftovers
 from otpy._runtime._ending.origins import context_for_helper, current_terms
 from otpy.election import LeaseLost
 from otpy.election._messages import CheckHolder
@@ -242,6 +243,18 @@ def test_a_transaction_of_such_a_thread_does_not_pass_into_the_next_term(shop, s
     elect_again(leader)
     scheduler.run(finish)
     assert shop.invoices() == 1
+
+
+def test_only_the_term_that_has_started_a_thread_is_blamed_for_it(shop, scheduler):
+    leaders = [
+        shop.leader(shop.election(name=f"beside {shop.name}")),
+        shop.leader(job=starting(scheduler.start)),
+    ]
+    scheduler.run(int)
+    terms = [inside(leader, current_terms)[0] for leader in leaders]
+    other, own = (Leftovers(term, [scheduler.thread], (), 0)._living_threads() for term in terms)
+    assert other == ([], [], [])
+    assert own == ([f"the thread {scheduler.thread.name!r}"], [], [])
 
 
 def test_a_job_that_brings_its_own_context_does_not_see_the_threads_term(shop, scheduler):
