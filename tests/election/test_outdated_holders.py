@@ -29,6 +29,7 @@ class Shop:
     def __init__(self, monkeypatch):
         self.invoices, self.log, self.cut_off = [], [], set()
         self.init_time = self.tick_time = 0
+        self.every = 1
         self.sim = ClusterSimulation(1, NODES, cluster="postgresql://app@127.0.0.1/shop")
         for name in ("last_row", "acquire", "renew", "release", "holder"):
             monkeypatch.setattr(StandInStore, name, self.unless_down(getattr(StandInStore, name)))
@@ -60,7 +61,7 @@ class Shop:
 
 
 def child(shop, kind):
-    class Billing(GenServer, every=1):
+    class Billing(GenServer, every=shop.every):
         def init(self, arg):
             shop.log.append((node.self_(), "init"))
             self.last, seconds, shop.init_time = len(shop.invoices), shop.init_time, 0
@@ -117,6 +118,19 @@ def test_a_holder_that_was_frozen_restarts(shop, kind, rival, init_time):
     shop.check_billing()
     assert shop.inits()[:2] == [A, B]
     assert len(shop.inits()) == 3
+
+
+@pytest.mark.parametrize("delay", [0.03, 0.15])
+def test_a_rival_that_leaves_just_after_init_counts_too(shop, delay):
+    """A standby that wakes from a freeze takes the holder for gone, and then wins the name."""
+    shop.every = 0.01
+    for name in (B, A):
+        shop.start(name)
+    shop.sim.partition([A], [B])
+    shop.sim.wait(lambda: shop.inits() == [B, A])
+    shop.sim.let_pass(delay)
+    shop.stop(B)
+    shop.check_billing()
 
 
 @each_kind

@@ -48,6 +48,7 @@ class NameTerm(Term):
         self.service = standby.service
         self.stands_by = standby.allowed
         self.leases_ticks = standby.leases_ticks
+        self.ended_holder = standby.ended_holder
         self.may_have_rival = standby.may_have_rival
         self.hands_over = loop.module._otpy_sees_messages()
         self.loss: System | None = None  # the request to stop, while the name is lost

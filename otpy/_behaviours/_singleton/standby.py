@@ -63,7 +63,8 @@ class Standby:
         self.polls = False  # True if the process must poll, because the service has no monitors
         self.watch: Ref | None = None  # the monitor of the name's holder, while the process polls
         self.has_predecessor = False  # True once another process is known to have held the name
-        self.may_have_rival = False  # True if that process has only lost its connection or name
+        self.ended_holder: Pid | None = None  # that process, if its end has freed the name
+        self.may_have_rival = False  # True if it has only lost its connection
         self.leases_ticks = False  # True if ticks under the name need the cluster's database
         self.refusal: str | None = None  # why the process must not start
         self._last: Pid | None = None
@@ -111,6 +112,15 @@ class Standby:
         holder = self.holder
         if self.claim is not None and holder is not None and not self.claim.node.is_here(holder):
             self.claim.follows()
+
+    def note_vacancy(self, why: Any) -> None:
+        """Record what the reason for a free name says about its previous holder."""
+        # A standby also waits for the first lease of a name, so waiting does not prove that the
+        # name has had a holder.
+        self.has_predecessor |= not is_word(why, NOPROC)
+        self.may_have_rival = is_word(why, NOCONNECTION)
+        may_live = self.may_have_rival or why is None or is_word(why, "unregistered")
+        self.ended_holder = None if may_live else self._last
 
     @property
     def holder(self) -> Pid | None:
@@ -292,10 +302,7 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
         standby.claim.follows()
     if standby.must_decline:
         return _decline(loop, standby)
-    # A standby also waits for the first lease of a name, so waiting does not prove that the name
-    # has had a holder.
-    standby.has_predecessor |= not is_word(why, NOPROC)
-    standby.may_have_rival = is_word(why, NOCONNECTION) or is_word(why, "unregistered")
+    standby.note_vacancy(why)
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
         return _register_async(loop, standby, standby.register, _tried)

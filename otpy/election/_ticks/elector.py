@@ -86,10 +86,8 @@ class TickElector(Elector):
     def __init__(self, name_term: NameTerm) -> None:
         holder = name_term.holder
         node = holder.node
-        peers = [*node.connections.peers.values()]
-        if name_term.may_have_rival:
-            peers.clear()  # one of them may still have the lease
-        self.rivals = Rivals(holder.pid, node.clock.boottime(), peers, name_term.may_have_rival)
+        began = node.clock.boottime()
+        self.rivals = Rivals(holder.pid, began, name_term.ended_holder, name_term.may_have_rival)
         super().__init__(holder.pid, Options(election_of(node, name_term.name, self.rivals)), None)
         self.until = -FOREVER  # when the latest term expires, or would have expired
         self.name_term = name_term

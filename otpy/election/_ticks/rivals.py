@@ -8,21 +8,19 @@ the row before each attempt to take it, also if the row has expired:
 | is this node's | no, as after an outage |
 | was last written before ``init`` | no, as after the death of the previous holder |
 | was written later | yes |
-| has vanished, and was the holder's own | yes, because a rival deletes the row when it leaves |
-| has vanished, and was of a node that was connected at ``init`` | no, that was the hand-over |
-| has vanished, and was of any other node | yes, because that node was alive |
+| has vanished, and was of a holder that had ended before ``init`` | no, that was the hand-over |
+| has vanished in any other case | yes, because a rival deletes the row when it leaves |
 
-A holder whose predecessor has only lost its connection or its name expects that process's row, even
-if it has never read it, and assumes no hand-over. A node that has died leaves its row behind.
+A holder that has taken the name from a node that lost its connection expects that node's row, even
+if it has never read it. A node that has died leaves its row behind.
 """
 
-from collections.abc import Container
 from dataclasses import dataclass
 
 from otpy.election._answers import Row
 from otpy.election.store import TTL
 from otpy.terms.names import pid_from_stored
-from otpy.terms.pid import Creation, Pid
+from otpy.terms.pid import Pid
 
 LAST_RENEWAL_TIME = 0.2  # seconds by which a renewal may arrive after the end of its sender
 
@@ -31,21 +29,18 @@ LAST_RENEWAL_TIME = 0.2  # seconds by which a renewal may arrive after the end o
 class Rivals:
     holder: Pid
     began: float  # the time before ``init``, on the clock of leases
-    peers: Container[Creation]  # the nodes that were connected then, and so had no other holder
+    ended_holder: Pid | None  # the previous holder, if the name was passed on after its end
     expects_row: bool  # True if only a rival could have deleted the row
     has_worked: bool = False
 
     def note(self, row: Row | None, asked_at: float) -> None:
         """Judge the answer to a read that was sent at ``asked_at``."""
-        since = self.began + LAST_RENEWAL_TIME
         if row is None or not row.candidate:  # MySQL shows a new row before its candidate
-            self.has_worked |= self.expects_row and asked_at > since
-            self.expects_row = False
+            self.has_worked |= self.expects_row
             return
         pid = pid_from_stored(row.candidate)
-        node = pid.creation if isinstance(pid, Pid) else None
-        if node == self.holder.creation:
+        if isinstance(pid, Pid) and pid.creation == self.holder.creation:
             self.expects_row = pid == self.holder
         else:
-            self.expects_row = node not in self.peers
-            self.has_worked |= asked_at + row.seconds_left - TTL > since
+            self.expects_row = pid != self.ended_holder
+            self.has_worked |= asked_at + row.seconds_left - TTL > self.began + LAST_RENEWAL_TIME
