@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from otpy import (
     CallExit,
+    Down,
     NoProcess,
     StartError,
     election,
@@ -18,6 +19,7 @@ from otpy import (
 from otpy._runtime._current import current
 from otpy._runtime._ending.origins import outwards
 from otpy._runtime.mailbox import queue_length
+from otpy._runtime.spawning import launch
 from otpy.election._elector import Elections
 from otpy.terms.names import pid_from_stored
 from tests.across.terms.cells import Cell, name_of
@@ -75,7 +77,9 @@ def number_in(text):
 
 
 def answer():
-    process.sleep(0.001)  # so that the kernel's thread has to run, too
+    """Return when a process has had its turn on the thread that runs the electors."""
+    launch(current(), "kernel", process.sleep, (0.001,), monitor=True)
+    process.receive(Down)
 
 
 def start(numbers):
