@@ -9,6 +9,7 @@ from collections import namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from itertools import count, groupby
+from math import inf
 from operator import itemgetter
 from pathlib import Path
 
@@ -94,6 +95,7 @@ class Play:
         self.longest_stall = 0.0
         self.gates = count(1)
         self.story = []
+        self.first_strike = inf
         self.calls_since = 0.0
 
     # The nodes and the store.
@@ -183,7 +185,8 @@ class Play:
         """Return whether the machine may have ended a term that the play has not."""
         expected = sum(ending in ("outage", "freeze") for ending in self.endings)
         expired = part.find("ended", role="expired")
-        return self.longest_stall >= LONGEST_STALL or len(expired) > expected
+        early = [one for one in part.find("begin") if one.at < self.first_strike]
+        return self.longest_stall >= LONGEST_STALL or len(expired) > expected or len(early) > 1
 
     def tell(self, text):
         self.story.append((time.monotonic(), text))
@@ -306,6 +309,7 @@ class Play:
     def strike(self, ending, node):
         """End the terms on a node. A fault of the node is over when this returns."""
         since = self.tell(f"{ending} on {node}")
+        self.first_strike = min(self.first_strike, since)
         for part in self.playing:
             part.struck = part.latest
             if self.family != "global" or ending not in SURVIVED:
