@@ -7,6 +7,7 @@ from typing import Any
 
 from otpy import process
 from otpy._runtime._current import current
+from otpy._runtime.mailbox import unread
 from otpy._runtime.node import Node
 from otpy._runtime.spawning import launch
 from otpy._system import clocks
@@ -63,7 +64,7 @@ class Service(ABC):
             while self.users:
                 try:
                     # A caller asks one question at a time, so the mailbox soon runs empty.
-                    message = process.receive(timeout=None if me.mailbox else self.advance())
+                    message = process.receive(timeout=None if unread(me) else self.advance())
                 except ReceiveTimeout:
                     continue
                 if isinstance(message, Question):

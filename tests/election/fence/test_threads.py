@@ -334,14 +334,13 @@ def test_the_workers_of_pools_that_elected_opens_belong_to_no_term(shop):
     assert pools["executor"].submit(attempt, engine).result() == "written"
 
 
-@pytest.mark.otpy_leaves_processes  # anyio keeps its worker
 def test_web_requests_may_use_a_worker_that_anyio_has_started_for_a_lost_term(shop):
     to_thread = pytest.importorskip("anyio.to_thread")
     engine, context = shop.engine(), inside(shop.leader(), context_for_helper)
     shop.successor()
 
     async def bill():
-        return await to_thread.run_sync(lambda: (threading.get_ident(), attempt(engine)))
+        return await to_thread.run_sync(lambda: (threading.current_thread(), attempt(engine)))
 
     async def relay(outcomes):
         outcomes.put_nowait(await bill())
@@ -354,9 +353,10 @@ def test_web_requests_may_use_a_worker_that_anyio_has_started_for_a_lost_term(sh
         of_leader.cancel()
         assert outcome == "refused"
         assert await bill() == (worker, "written")
+        return worker
 
     with ThreadPoolExecutor(1) as threads:
-        threads.submit(asyncio.run, serve()).result()
+        threads.submit(asyncio.run, serve()).result().join(60)  # anyio ends it when idle
 
 
 def attempt_at(url):
