@@ -15,6 +15,7 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy.election._shared.jobs import Busy
 from otpy.election._stand_ins import StandInStore
 from otpy.testing import ClusterSimulation
 from tests.helpers.simulations import begin
@@ -213,6 +214,20 @@ def test_outages_alone_keep_the_state(shop, kind, begins):
         shop.cut_off = set()
         shop.check_billing()
     assert shop.inits() == [A]
+
+
+def test_a_read_that_other_elections_crowd_out_is_no_outage(shop, monkeypatch, caplog):
+    read, refusals = StandInStore.last_row, [Busy("others came first")] * 40
+
+    def crowded(*args):
+        if refusals:
+            raise refusals.pop()
+        return read(*args)
+
+    monkeypatch.setattr(StandInStore, "last_row", crowded)
+    shop.start(A)
+    assert shop.invoices
+    assert "others came first" not in caplog.text
 
 
 def test_a_freeze_without_a_rival_keeps_the_state(shop):

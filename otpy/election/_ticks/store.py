@@ -12,9 +12,11 @@ from typing import Any
 
 from otpy._runtime._role import Role
 from otpy._runtime.node import Node
+from otpy.election._answers import Undecided
 from otpy.election._in_database import election_at
 from otpy.election._messages import Send
-from otpy.election._shared.stores import TableStore
+from otpy.election._shared.jobs import Busy
+from otpy.election._shared.stores import BUSY_PAUSE, TableStore
 from otpy.election._stand_ins import StandInStore
 from otpy.election._ticks.rivals import Rivals
 from otpy.election.store import TTL, Acquired, Holder, Lost, Now, Store, StoreElection, Taken
@@ -92,10 +94,14 @@ class TickStore(Store[int]):
         if self.rivals is None:
             return self.store.acquire(session, timeout)
         asked_at = self.store.now()
-        row = self.store.last_row(timeout)
+        try:
+            row = self.store.last_row(timeout)
+        except Busy:  # this is no outage, but many elections that need a leader at once
+            return Undecided(BUSY_PAUSE)
         self.rivals.note(row, asked_at)
         if row is not None and row.seconds_left > 0 and row.candidate != self.store.candidate:
             return Taken(row.seconds_left, token=row.token or None)
+        self.store._otpy_expect_free()
         return self.store.acquire(session, asked_at + timeout - self.store.now())
 
     def renew(self, session: int, timeout: float) -> float | Lost:
