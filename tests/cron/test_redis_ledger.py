@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from otpy import StartError, StoreError, StoreRefused, Task, cron, supervisor
+from otpy import StartError, StoreError, StoreRefused, Task, cron, election, supervisor
 from otpy.cron import Cron
 from otpy.cron._claims import Due
 from otpy.cron._database import instant
@@ -163,7 +163,7 @@ def test_a_server_that_evicts_keys_is_refused(own_server, start_supervised):
     server.ask("CONFIG", "SET", "maxmemory", "50mb", "maxmemory-policy", "allkeys-lru")
     with pytest.raises(StartError, match="maxmemory-policy allkeys-lru"):
         start_supervised((Cron, {"crontab": [], "ledger": server.url}))
-    elected = supervisor.child_spec((Task, print), election=server.election("job", 5.0))
+    elected = supervisor.child_spec((Task, print), election=election.Redis("job", server.url))
     with pytest.raises(StartError, match="maxmemory-policy allkeys-lru"):
         start_supervised(elected)
     assert server.ask("DBSIZE") == 0

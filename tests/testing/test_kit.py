@@ -14,7 +14,6 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.terms.defaults import ORPHAN_GRACE
 from otpy.testing import (
     assert_receive,
     assert_received,
@@ -174,7 +173,3 @@ def test_test_18_catch_exit_lets_the_end_of_the_process_itself_go_on(node: Node)
     process.exit(pid, "outside")
     down = assert_receive(Down, where=lambda down: down.ref == ref, timeout=5)
     assert (down.reason, box) == ("outside", [])
-
-
-def test_the_node_of_a_test_gives_orphans_the_grace_of_production(node):
-    assert node.orphan_grace == ORPHAN_GRACE

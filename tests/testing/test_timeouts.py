@@ -7,6 +7,7 @@ import pytest
 from otpy import process, self_pid
 from otpy._runtime._current import current
 from otpy._simulation.scheduler import Simulation
+from otpy.terms.defaults import ORPHAN_GRACE
 from otpy.testing import aio as awaited
 from otpy.testing import assert_receive, eventually, refute_receive
 from otpy.testing._timeouts import Timeouts
@@ -104,3 +105,7 @@ def test_a_long_wait_probes_less_and_less_often():
     pauses = [later - earlier for earlier, later in pairwise(times)]
     assert pauses[0] < 0.002
     assert pauses[-1] > 0.015
+
+
+def test_the_node_of_a_test_gives_orphans_the_grace_of_production(node):
+    assert node.orphan_grace == ORPHAN_GRACE
